@@ -1,12 +1,17 @@
-//! Bugs seeded on purpose, to test the tests: the simulation must find each of them. A build without the feature `seeded`, as every
-//! build is that leaves this house, has none of them: [`is_seeded`] is `false` there, and the compiler drops what hangs on it.
+//! Deliberate bugs that test the simulation, which must find each of them (`tests/sim --bugs`).
+//!
+//! To *seed* a bug is to enable it in this process. Product code calls [`is_seeded`] at the place where the bug changes its
+//! behaviour. Released builds lack the feature `seeded`, so [`is_seeded`] is always `false` and the compiler removes the faulty
+//! code.
+//!
+//! Start with the list of bugs in [`Bug`].
 
 #[cfg(feature = "seeded")]
 use std::sync::atomic::{AtomicU8, Ordering};
 
 macro_rules! bugs {
     ($($(#[doc = $what:literal])+ $bug:ident = $name:literal,)+) => {
-        /// A mistake that somebody could have made.
+        /// A plausible programming mistake that can be enabled in the product.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         pub enum Bug {
@@ -14,16 +19,16 @@ macro_rules! bugs {
         }
 
         impl Bug {
-            /// All there are.
+            /// Every bug.
             pub const ALL: &[Bug] = &[$(Bug::$bug,)+];
 
-            /// Its name, for settings and tables.
+            /// The bug's name, as used on the command line and in reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Bug::$bug => $name,)+ }
             }
 
-            /// What is wrong with it in place.
+            /// Describes what goes wrong when the bug is enabled.
             #[must_use]
             pub const fn what(self) -> &'static str {
                 match self { $(Bug::$bug => concat!($($what),+),)+ }
@@ -33,53 +38,53 @@ macro_rules! bugs {
 }
 
 bugs! {
-    /// The log says that entries are on disk before they are.
+    /// The log acknowledges entries before they are fsynced.
     AckBeforeFlush = "ack-before-flush",
-    /// A vote is given and not written down.
+    /// A node grants a vote without persisting it.
     VoteNotKept = "vote-not-kept",
-    /// A flush that failed is taken for one that succeeded.
+    /// A failed fsync is treated as successful.
     FailedFlushAcknowledged = "failed-flush-acknowledged",
-    /// A read is served from the local state, without asking whether that is still current.
+    /// A read is served from the local state without confirming that the state is current.
     LocalRead = "local-read",
-    /// A read joins a confirmation that began before it did.
+    /// A read reuses a read barrier that began before the read arrived.
     BarrierReused = "barrier-reused",
-    /// A leader and one follower pass for a majority, however many nodes vote.
+    /// A leader and one follower count as a quorum, regardless of the number of voters.
     TwoAreEnough = "two-are-enough",
     /// A leader that has lost its majority goes on sending heartbeats.
     NeverStepsDown = "never-steps-down",
-    /// A change that is tried again gets a new request id, and so may be made twice.
+    /// A retried write gets a new request id, so it may be applied twice.
     FreshIdOnRetry = "fresh-id-on-retry",
-    /// Requests that were carried out are not remembered.
+    /// The ids of applied requests are not recorded for deduplication.
     RequestsForgotten = "requests-forgotten",
-    /// A state read from a snapshot knows no client tokens.
+    /// A state that is loaded from a snapshot has no client tokens.
     TokensNotInSnapshot = "tokens-not-in-snapshot",
-    /// What apply keeps has the order of a hash table.
+    /// Apply stores data in a hash table's iteration order.
     HashOrder = "hash-order",
-    /// Tasks are started without taking their resources from the instance.
+    /// Tasks are started without reserving their resources on the instance.
     NoReservation = "no-reservation",
-    /// A late report brings an ended task back to life.
+    /// A late report moves a stopped task back to an earlier status.
     StatusGoesBack = "status-goes-back",
-    /// A new leader takes all instances that it has not heard itself for lost.
+    /// A new leader marks every instance that has not yet contacted it as lost.
     LostTooEarly = "lost-too-early",
     /// Silent instances lose their tasks even when all of them fell silent together.
     MassSilenceIgnored = "mass-silence-ignored",
     /// A sticky volume is released although its unreachable holder may still run the task.
     ReleaseUnchecked = "release-unchecked",
-    /// What an agent said in an older conversation is believed, whatever it says in the present one.
+    /// Messages from an agent's older session are accepted although the agent has a newer session.
     OlderSessionObeyed = "older-session-obeyed",
-    /// An agent leaves running what the control plane has given up.
+    /// An agent keeps running tasks that the control plane has given up.
     GivenUpRunsOn = "given-up-runs-on",
-    /// A service stops what it decided to stop, whatever it has lost meanwhile.
+    /// A service's planned stops are applied even if the service has lost tasks since they were planned.
     LossesOverlooked = "losses-overlooked",
-    /// What was decided about a service is carried out, whatever was carried out meanwhile.
+    /// A scheduler step is applied even if another step of the service was applied since it was planned.
     StepsNotCounted = "steps-not-counted",
-    /// A task of a service counts as healthy as soon as it is there.
+    /// A task of a service counts as healthy as soon as it exists.
     HealthyFromStart = "healthy-from-start",
-    /// An instance that is drained still gets tasks.
+    /// Tasks are placed on a draining instance.
     DrainedTakesTasks = "drained-takes-tasks",
-    /// Tasks of a service wait on for room when nobody wants them any more.
+    /// Tasks keep waiting for capacity after their service no longer needs them.
     WaitingForNothing = "waiting-for-nothing",
-    /// A cluster goes on to what its newest program knows, whatever the others do.
+    /// The cluster raises its state version before all nodes support the new version.
     RaisedTooEarly = "raised-too-early",
     /// A task is told to stop while proxies still send it requests.
     StopsBeforeDrain = "stops-before-drain",
@@ -89,7 +94,7 @@ bugs! {
     OccurrenceTwice = "occurrence-twice",
     /// A machine that drains is destroyed before its tasks have left.
     BusyMachineDestroyed = "busy-machine-destroyed",
-    /// A roll begins its full number of instances whenever one place is free.
+    /// A roll starts a full batch of instances whenever one slot is free.
     RollTooWide = "roll-too-wide",
     /// A new leader forgets the cooldown of a scaling policy, and repeats its step.
     ScalingRepeated = "scaling-repeated",
@@ -97,7 +102,7 @@ bugs! {
     AlarmOnMissingData = "alarm-on-missing-data",
     /// A certificate whose order failed is ordered again without a pause.
     OrderRepeatedAtOnce = "order-repeated-at-once",
-    /// The runs of event rules are queued without the cursor.
+    /// The runs of event rules are queued without saving the event cursor.
     CursorNotSaved = "cursor-not-saved",
     /// A push is acknowledged when only one node has the blob.
     BlobNotReplicated = "blob-not-replicated",
@@ -113,7 +118,7 @@ bugs! {
     WrittenCopyDiscarded = "written-copy-discarded",
     /// An agent does not record that a copy was superseded.
     SupersededNotMarked = "superseded-not-marked",
-    /// The newest session gets an instance, even if it is that of a clone.
+    /// The newest session takes over an instance, even if the session comes from a cloned machine.
     NewestAgentWins = "newest-agent-wins",
     /// An agent keeps a stopped task in its stored assignments, and restarts it after a reboot.
     StopNotStored = "stop-not-stored",
@@ -124,20 +129,20 @@ const NONE: u8 = u8::MAX;
 #[cfg(feature = "seeded")]
 static SEEDED: AtomicU8 = AtomicU8::new(NONE);
 
-/// Seeds one bug, or none, in this process.
+/// Enables one bug in this process. `None` disables it.
 #[cfg(feature = "seeded")]
 pub fn seed(bug: Option<Bug>) {
     SEEDED.store(bug.map_or(NONE, |bug| bug as u8), Ordering::Relaxed);
 }
 
-/// Whether this bug is in place.
+/// Whether this bug is enabled.
 #[cfg(feature = "seeded")]
 #[must_use]
 pub fn is_seeded(bug: Bug) -> bool {
     SEEDED.load(Ordering::Relaxed) == bug as u8
 }
 
-/// Whether this bug is in place: never in this build.
+/// Whether this bug is enabled. Always `false` without the feature `seeded`.
 #[cfg(not(feature = "seeded"))]
 #[must_use]
 pub const fn is_seeded(_: Bug) -> bool {

@@ -1,4 +1,4 @@
-//! How clients call a node, and what they can learn from it. The world carries it out; the workload only knows this.
+//! The interface through which simulated clients call nodes. The workload depends only on this interface, and `run` implements it.
 
 use std::time::Duration;
 
@@ -9,47 +9,47 @@ use serde_json::Value;
 /// One call of one operation by one client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// Who calls; counts from 0. Each client has its own connection to each node.
+    /// The caller's number, counted from 0. Each client has its own connection to each node.
     pub client: u32,
     /// The node that is called.
     pub node: NodeId,
-    /// `ecs` or `quorate`.
+    /// The API's name, such as `ecs` or `quorate`.
     pub service: &'static str,
-    /// Such as `RunTask`.
+    /// The operation's name, such as `RunTask`.
     pub operation: &'static str,
     /// The operation's input.
     pub body: Value,
-    /// How long the caller waits: the deadline that the node is told, and a little more for the way.
-    pub patience: Duration,
+    /// The time that the node is given to respond. The caller waits slightly longer, to allow for network delay.
+    pub time_limit: Duration,
 }
 
-/// What a client knows after a call.
+/// The result of a call, from the client's point of view.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// An answer arrived.
+    /// A response arrived.
     Answered(Answer),
-    /// The call never reached a node: nothing was carried out.
+    /// The call never reached a node, so it had no effect.
     NotSent,
-    /// No answer came. The call was carried out once or not at all, or still will be.
+    /// No response arrived. The call takes effect at most once, and may still do so later.
     Unknown,
 }
 
-/// What a node answered.
+/// A node's response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
-    /// The HTTP status; 500 leaves it open whether the call was carried out, unless the message says otherwise.
+    /// The HTTP status. After a 500 the call may or may not have taken effect, unless the message says which.
     pub status: u16,
-    /// The exception's name if it is one, such as `ClusterNotFoundException`.
+    /// The exception's name, such as `ClusterNotFoundException`, if the call failed.
     pub error: Option<String>,
     /// The operation's output, or the exception.
     pub body: Value,
 }
 
-/// The cluster as clients reach it.
+/// A client's access to the cluster.
 pub trait Api: Send + Sync + 'static {
-    /// Every node's id, whether it runs or not, in order.
+    /// The sorted ids of all nodes, including nodes that are down.
     fn nodes(&self) -> Vec<NodeId>;
 
-    /// Calls a node. Ends when an answer is there or the caller's patience is over.
+    /// Calls a node. Returns when the response arrives or the call times out.
     fn call(&self, call: Call) -> BoxFuture<'_, Outcome>;
 }

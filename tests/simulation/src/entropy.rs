@@ -1,11 +1,13 @@
-//! Every random number of a run follows from its seed. The standard library, tokio, openraft and the product draw from the system by
-//! one function of C, `getrandom`; this file takes its place in the program, so that no product code has to know of the simulation.
+//! Derives every random number in a run from the run's seed.
 //!
-//! A thread that has called [`begin`] gets numbers that follow from the seed; every other thread gets the system's.
+//! The standard library, tokio, openraft and the product all get their entropy from the C function `getrandom`. This module
+//! overrides that symbol, so product code needs no knowledge of the simulation.
+//!
+//! A thread that has called [`begin`] gets seeded numbers. All other threads get the kernel's random numbers.
 
 #![expect(
     unsafe_code,
-    reason = "a function of C is replaced by name, and it is handed a pointer: neither can be said in safe Rust"
+    reason = "safe Rust can neither override a C symbol nor write through its raw pointer argument"
 )]
 
 use std::cell::Cell;
@@ -13,17 +15,17 @@ use std::cell::Cell;
 use rustix::rand::GetRandomFlags;
 
 thread_local! {
-    /// Where this thread's sequence stands; nothing outside a run.
+    /// The state of this thread's generator, or `None` outside a run.
     static STATE: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From now on this thread draws what follows from `seed`. Once a thread, before anything is drawn: the standard library keeps the
-/// first number it gets for all its hash maps.
+/// Seeds this thread's generator. Call it once per thread, before anything uses randomness, because the standard library caches
+/// its first random number for all hash maps.
 pub fn begin(seed: u64) {
     STATE.set(Some(seed));
 }
 
-/// SplitMix64: the next number of this thread's sequence.
+/// One step of `SplitMix64`. Returns the new state and the output.
 fn next(state: u64) -> (u64, u64) {
     let state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -40,25 +42,25 @@ fn fill(bytes: &mut [u8], mut state: u64) -> u64 {
     state
 }
 
-/// Stands in for the C library's function of this name, for the whole program.
+/// Replaces the C library's `getrandom` in the whole program.
 ///
 /// # Safety
-/// As for the original: `buffer` points at `length` bytes that may be written.
+/// `buffer` must point to `length` writable bytes, as for the C function.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: u32) -> isize {
     if length == 0 {
         return 0;
     }
-    // SAFETY: the caller promises it, as it has to promise the C library.
+    // SAFETY: the contract of `getrandom` requires the caller to pass `length` writable bytes.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
     if let Some(state) = STATE.get() {
         STATE.set(Some(fill(bytes, state)));
         return isize::try_from(length).unwrap_or(isize::MAX);
     }
-    // rustix asks the kernel itself and not the C library, so that this does not come back here.
+    // rustix makes the system call directly, without the C library, so this does not recurse.
     match rustix::rand::getrandom(bytes, GetRandomFlags::from_bits_retain(flags)) {
         Ok(filled) => isize::try_from(filled).unwrap_or(isize::MAX),
-        // Callers then look at `errno`, which is not ours to set; all of them fall back to the system's other sources.
+        // This function does not set `errno`, which callers read next. All callers then fall back to other sources of entropy.
         Err(_) => -1,
     }
 }

@@ -1,4 +1,4 @@
-//! The world at one moment, as promises look at it: what every node that runs holds, and what really runs on every host.
+//! A snapshot of the world for the invariants to check: the state of each running node, and the actual containers on each host.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,57 +11,57 @@ use quorate_raft::Status;
 /// The part of the run that is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Faults happen; what must never be, must not be.
+    /// Faults are being injected. Safety invariants must hold.
     Safety,
-    /// No faults any more; everything has to come to rest.
+    /// All faults have ended. The cluster must converge.
     Liveness,
 }
 
 /// The world at one moment.
 #[derive(Clone, Debug)]
-pub struct Moment {
+pub struct WorldView {
     /// Simulated time since the run began.
     pub at: Duration,
     /// Which part of the run this is.
     pub phase: Phase,
     /// The nodes that run.
     pub nodes: BTreeMap<NodeId, NodeView>,
-    /// Every machine, whether its agent runs or not. Machines of cloned agents are added at the end and stay, empty, after their end.
+    /// Every host, whether or not its agent is running. Cloned hosts are appended, and stay in the list after they are destroyed.
     pub hosts: Vec<HostView>,
 }
 
-/// One node.
+/// A snapshot of one running node.
 #[derive(Clone, Debug)]
 pub struct NodeView {
     /// Counts the node's starts, from 1.
-    pub life: u32,
-    /// Its state.
+    pub incarnation: u32,
+    /// The node's copy of the replicated state.
     pub state: Arc<State>,
-    /// Term, leader, and how far log, commit, snapshot and state are.
+    /// The node's Raft status: its term, its leader, and its last, committed, snapshot and applied indexes.
     pub status: Status,
 }
 
 /// One host: an instance's machine, with its container runtime.
 #[derive(Clone, Debug)]
 pub struct HostView {
-    /// Counts machines from 0; those of the plan come first.
+    /// The host's number, counted from 0. The plan's initial hosts come first.
     pub number: u32,
-    /// Its disk was copied from this machine, with the identity of the agent; until faults are over there may be both.
+    /// The host from which this host's disk and agent identity were copied. Both hosts may run until the faults end.
     pub clone_of: Option<u32>,
     /// Whether an agent runs here now.
     pub has_agent: bool,
-    /// The containers that ever ran here, until they are removed; the same value as long as nothing changes.
+    /// The containers that have started and are not yet removed. The `Arc` is reused until they change.
     pub containers: Arc<Vec<ContainerView>>,
-    /// What its DNS server answers; absent if it is not on the task network.
+    /// The answers of the host's DNS server, or `None` if the host is not on the task network.
     pub dns: Option<crate::world::machine::Answers>,
-    /// What its proxy may send new requests to.
+    /// The tasks to which the host's proxy may send new requests.
     pub routes: Option<crate::world::machine::Routes>,
 }
 
-/// One container as it really is.
+/// The actual state of a container in the simulated runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerView {
-    /// The runtime's id for it, unique in the run.
+    /// The container's runtime id, unique within the run.
     pub id: String,
     /// The instance id it was started for, `mi-...`.
     pub instance: String,
@@ -69,10 +69,13 @@ pub struct ContainerView {
     pub task: String,
     /// Its name in the task definition.
     pub name: String,
-    /// Index of the assignment it was started by.
+    /// The log index of the assignment that started the container.
     pub fencing: u64,
     /// When it started.
     pub started: Duration,
-    /// When and how it ended, if it did.
+    /// The exit time and exit code, if the container has exited.
     pub ended: Option<(Duration, i32)>,
 }
+
+#[doc(hidden)]
+pub use WorldView as Moment;

@@ -1,4 +1,4 @@
-//! What happened, in order: one line an event, and a hash over all of them that two runs of one seed must agree on.
+//! The log of a run, with one line for each event. Two runs of the same seed must have the same hash over all lines.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,78 +10,78 @@ use parking_lot::Mutex;
 use quorate_core::ids::NodeId;
 use tokio::time::Instant;
 
-/// Lines kept of a run whose whole trace nobody asked for: enough to see how it ended.
+/// The number of final lines that are kept if the full trace was not requested.
 const LINES_KEPT: usize = 200;
 
-/// Something that happened in the world and that promises may want to know.
+/// An event in the simulated world.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A node began to run with what its disk holds.
+    /// A node started from its disk.
     NodeStarted {
-        /// Which.
+        /// The node's id.
         node: NodeId,
-        /// Its how manieth life.
-        life: u32,
+        /// The node's incarnation, counted from 1.
+        incarnation: u32,
     },
-    /// A node ended without notice: what its disk had not synced may be lost.
+    /// A node crashed. Writes that it had not fsynced may be lost.
     NodeCrashed {
-        /// Which.
+        /// The node's id.
         node: NodeId,
-        /// The life that ended.
-        life: u32,
+        /// The incarnation that ended.
+        incarnation: u32,
     },
-    /// A node ended by itself or was not willing to start, and why.
+    /// A node exited or refused to start.
     NodeStopped {
-        /// Which.
+        /// The node's id.
         node: NodeId,
-        /// The life that ended.
-        life: u32,
-        /// In its own words.
+        /// The incarnation that ended.
+        incarnation: u32,
+        /// The reason that the node gave.
         why: String,
     },
     /// An agent began to run on a host.
     AgentStarted {
-        /// Which host.
+        /// The host's number.
         host: u32,
-        /// The how manieth agent there.
-        life: u32,
+        /// The agent's incarnation, counted from 1.
+        incarnation: u32,
     },
-    /// An agent ended; its containers run on.
+    /// An agent exited or was killed. Its containers keep running.
     AgentEnded {
-        /// Which host.
+        /// The host's number.
         host: u32,
-        /// The how manieth agent there.
-        life: u32,
-        /// Killed, or in its own words.
+        /// The incarnation that ended.
+        incarnation: u32,
+        /// The agent's exit reason, or `killed`.
         why: String,
     },
     /// A container began to run.
     ContainerStarted {
-        /// Where.
+        /// The host's number.
         host: u32,
-        /// Which.
+        /// The container's id.
         id: String,
-        /// Its task.
+        /// The id of the container's task.
         task: String,
     },
     /// A container ended.
     ContainerEnded {
-        /// Where.
+        /// The host's number.
         host: u32,
-        /// Which.
+        /// The container's id.
         id: String,
-        /// How.
+        /// The exit code.
         exit: i32,
     },
     /// A fault began or ended.
     Fault(String),
-    /// The last fault has ended: from here on everything has to come to rest.
+    /// The last fault has ended, and the cluster must now converge.
     FaultsOver,
     /// Anything else that should be in the trace: calls, messages.
     Note(String),
 }
 
-/// The trace of one run. Clones are the same trace.
+/// A shared handle to the trace of one run.
 #[derive(Clone)]
 pub struct Trace {
     inner: Arc<Mutex<Recorder>>,
@@ -92,11 +92,11 @@ struct Recorder {
     hash: DefaultHasher,
     lines: VecDeque<String>,
     keep_all: bool,
-    unheard: Vec<(Duration, Event)>,
+    pending: Vec<(Duration, Event)>,
 }
 
 impl Trace {
-    /// A trace that begins now. It keeps its last lines, or all.
+    /// Starts a trace at the current time. Unless `keep_all` is set, it keeps only its last lines.
     #[must_use]
     pub fn begin(keep_all: bool) -> Self {
         let recorder = Recorder {
@@ -104,7 +104,7 @@ impl Trace {
             hash: DefaultHasher::new(),
             lines: VecDeque::new(),
             keep_all,
-            unheard: Vec::new(),
+            pending: Vec::new(),
         };
         Self {
             inner: Arc::new(Mutex::new(recorder)),
@@ -117,32 +117,32 @@ impl Trace {
         self.inner.lock().began.elapsed()
     }
 
-    /// Something happened.
-    pub fn tell(&self, event: Event) {
+    /// Records an event. Events other than notes are also queued for the invariant checker.
+    pub fn record(&self, event: Event) {
         let mut inner = self.inner.lock();
         let at = inner.began.elapsed();
         inner.write(at, &event);
         if !matches!(event, Event::Note(_)) {
-            inner.unheard.push((at, event));
+            inner.pending.push((at, event));
         }
     }
 
-    /// Something that is only for the trace.
+    /// Records a line that the invariants do not see.
     pub fn note(&self, text: impl fmt::Display) {
-        self.tell(Event::Note(text.to_string()));
+        self.record(Event::Note(text.to_string()));
     }
 
-    /// What the product logs, for readers: it is no part of the hash.
+    /// Records one of the product's log lines. Log lines are not hashed.
     pub fn log(&self, line: &str) {
         let mut inner = self.inner.lock();
         let at = inner.began.elapsed().as_secs_f64();
         inner.keep(format!("{at:>10.3}     | {line}"));
     }
 
-    /// What happened since this was asked last, notes left out.
+    /// Returns the events since the previous call, without notes.
     #[must_use]
-    pub fn news(&self) -> Vec<(Duration, Event)> {
-        std::mem::take(&mut self.inner.lock().unheard)
+    pub fn take_events(&self) -> Vec<(Duration, Event)> {
+        std::mem::take(&mut self.inner.lock().pending)
     }
 
     /// The hash over all lines so far.
@@ -177,11 +177,19 @@ impl Recorder {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NodeStarted { node, life } => write!(f, "n{node}.{life} starts"),
-            Self::NodeCrashed { node, life } => write!(f, "n{node}.{life} crashes"),
-            Self::NodeStopped { node, life, why } => write!(f, "n{node}.{life} stops: {why}"),
-            Self::AgentStarted { host, life } => write!(f, "a{host}.{life} starts"),
-            Self::AgentEnded { host, life, why } => write!(f, "a{host}.{life} ends: {why}"),
+            Self::NodeStarted { node, incarnation } => write!(f, "n{node}.{incarnation} starts"),
+            Self::NodeCrashed { node, incarnation } => write!(f, "n{node}.{incarnation} crashes"),
+            Self::NodeStopped {
+                node,
+                incarnation,
+                why,
+            } => write!(f, "n{node}.{incarnation} stops: {why}"),
+            Self::AgentStarted { host, incarnation } => write!(f, "a{host}.{incarnation} starts"),
+            Self::AgentEnded {
+                host,
+                incarnation,
+                why,
+            } => write!(f, "a{host}.{incarnation} ends: {why}"),
             Self::ContainerStarted { host, id, task } => {
                 write!(f, "h{host} container {id} of task {task} runs")
             }

@@ -1,35 +1,35 @@
-//! Tests the simulation itself: mistakes that are put into the product on purpose have to be found.
+//! Tests the simulation itself: it must find each deliberate bug in `quorate-bugs`.
 
 use anyhow::{Result, bail};
 use quorate_bugs::Bug;
 
-use super::report::each;
+use super::report::map_parallel;
 use super::{Arguments, child};
 use crate::plan::Plan;
 use crate::run::Verdict;
 
-/// Seeds within which each has to be found.
+/// Each bug must be found within this many seeds.
 const SEEDS_MAX: u64 = 200;
-/// Bugs tried in one turn of the rotation.
+/// The number of bugs that `--turn` selects.
 const TURN: usize = 3;
 
-/// Runs seeds against each bug until it is found, and prints how many that took; true if all were.
+/// Runs seeds against each bug until it is found, and prints how many seeds that took. Returns whether all bugs were found.
 pub(super) fn find_all(arguments: &Arguments) -> Result<bool> {
     let mut are_found = true;
     println!(
-        "{:<28} {:>6}  {:<20} how it was seen",
-        "bug", "seeds", "promise"
+        "{:<28} {:>6}  {:<20} violation",
+        "bug", "seeds", "invariant"
     );
     for bug in chosen(arguments)? {
         match find(arguments, bug)? {
             Some(verdict) => {
                 let seeds = verdict.seed - arguments.first_seed + 1;
-                let breach = verdict.broken.unwrap_or_default();
+                let failure = verdict.broken.unwrap_or_default();
                 println!(
                     "{:<28} {seeds:>6}  {:<20} {}",
                     bug.name(),
-                    breach.promise,
-                    first_line(&breach.what)
+                    failure.invariant,
+                    first_line(&failure.what)
                 );
             }
             None => {
@@ -59,7 +59,7 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Bug>> {
     }
 }
 
-/// The first seed that finds it. Seeds are run in small groups, so that all cores have work and few runs are for nothing.
+/// Returns the verdict of the first seed that finds `bug`. Seeds run in small batches, which keep all cores busy and waste few runs.
 fn find(arguments: &Arguments, bug: Bug) -> Result<Option<Verdict>> {
     let group = u64::try_from(arguments.jobs()).unwrap_or(1) * 2;
     let last = arguments.first_seed + SEEDS_MAX;
@@ -70,17 +70,17 @@ fn find(arguments: &Arguments, bug: Bug) -> Result<Option<Verdict>> {
         let plans: Vec<Plan> = seeds
             .map(|seed| Plan::to_find(bug, arguments.draw_without_application(seed)))
             .collect();
-        let verdicts = each(arguments.jobs(), &plans, |plan| {
+        let verdicts = map_parallel(arguments.jobs(), &plans, |plan| {
             child::run(plan, Some(bug.name()), None)
         })?;
         let mut runs = plans.iter().zip(verdicts);
         if let Some((plan, verdict)) = runs.find(|(_, verdict)| verdict.broken.is_some()) {
-            if let Some(breach) = child::run(plan, None, None)?.broken {
+            if let Some(failure) = child::run(plan, None, None)?.broken {
                 bail!(
                     "seed {} of {} fails without the bug too: {}",
                     plan.seed,
                     bug.name(),
-                    breach.what
+                    failure.what
                 );
             }
             return Ok(Some(verdict));
@@ -98,24 +98,24 @@ fn named(name: &str) -> Result<Bug> {
         Some(bug) => Ok(*bug),
         None => {
             let names: Vec<_> = Bug::ALL.iter().map(|bug| bug.name()).collect();
-            bail!("there is no bug {name:?}; there are {}", names.join(", "))
+            bail!("unknown bug {name:?}; choose one of: {}", names.join(", "))
         }
     }
 }
 
-/// Puts a bug into the product, for the rest of this process.
+/// Enables the named bug for the rest of this process.
 #[cfg(feature = "seeded-bugs")]
 pub(super) fn seed(name: &str) -> Result<()> {
     quorate_bugs::seed(Some(named(name)?));
     Ok(())
 }
 
-/// Puts a bug into the product, for the rest of this process: which this build cannot.
+/// Always fails, because this build has no seeded bugs.
 #[cfg(not(feature = "seeded-bugs"))]
 pub(super) fn seed(name: &str) -> Result<()> {
     let bug = named(name)?;
     bail!(
-        "this build cannot have the bug {:?}: it lacks the feature seeded-bugs",
+        "cannot enable the bug {:?}; rebuild with --features seeded-bugs",
         bug.name()
     )
 }

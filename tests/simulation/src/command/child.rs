@@ -1,4 +1,4 @@
-//! One run in a process of its own: the side that starts it and the side that is it.
+//! Runs one plan in a child process. Contains both the parent's side and the child's side.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -10,15 +10,15 @@ use anyhow::{Context, Result, bail};
 
 use super::{Arguments, bugs};
 use crate::plan::Plan;
-use crate::run::{self, Breach, Verdict};
+use crate::run::{self, Failure, Verdict};
 
-/// A run that computes for this long is in a loop, and one that computes nothing for this long is deadlocked. A usual one takes a second.
-/// Elapsed time alone would not tell, because runs may have the lowest priority on a busy machine.
+/// A run is in an endless loop if it uses this much CPU time, and deadlocked if it uses none for this long. A typical run takes a
+/// second. Elapsed time alone would be misleading, because runs may have the lowest priority on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Runs the plan on standard input and prints the verdict, the last line of standard output.
-pub(super) fn live(arguments: &Arguments) -> Result<()> {
+/// The child's entry point. Reads a plan from standard input, runs it, and prints the verdict as the last line of standard output.
+pub(super) fn main_of_child(arguments: &Arguments) -> Result<()> {
     if let Some(bug) = &arguments.bug {
         bugs::seed(bug)?;
     }
@@ -36,11 +36,11 @@ pub(super) fn live(arguments: &Arguments) -> Result<()> {
     }
     println!("{}", serde_json::to_string(&outcomes.verdict)?);
     io::stdout().flush()?;
-    // What is left of the world need not be taken down in order.
+    // The simulated world needs no graceful shutdown.
     std::process::exit(0)
 }
 
-/// Runs a plan in a process of its own. A process that dies or does not end is a broken promise as well.
+/// Runs a plan in a child process. A child that crashes or hangs yields a failed verdict.
 pub(super) fn run(plan: &Plan, bug: Option<&str>, trace: Option<&Path>) -> Result<Verdict> {
     let mut command = Command::new(std::env::current_exe().context("find this program")?);
     command.arg("--child");
@@ -55,10 +55,13 @@ pub(super) fn run(plan: &Plan, bug: Option<&str>, trace: Option<&Path>) -> Resul
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let mut child = command.spawn().context("start a run")?;
-    let mut input = child.stdin.take().context("a child's input")?;
+    let mut input = child
+        .stdin
+        .take()
+        .context("open the child's standard input")?;
     input
         .write_all(serde_json::to_string(plan)?.as_bytes())
-        .context("hand over the plan")?;
+        .context("send the plan to the child")?;
     drop(input);
     let (mut checked_at, mut used) = (Instant::now(), Duration::ZERO);
     while child.try_wait().context("wait for a run")?.is_none() {
@@ -66,9 +69,9 @@ pub(super) fn run(plan: &Plan, bug: Option<&str>, trace: Option<&Path>) -> Resul
             let before = used;
             (checked_at, used) = (Instant::now(), cpu_time(child.id())?);
             if used >= TIMEOUT || used == before {
-                child.kill().context("end a run")?;
-                child.wait().context("end a run")?;
-                let what = format!("the run does not end; it has used {used:?} of CPU time");
+                child.kill().context("kill a run that timed out")?;
+                child.wait().context("kill a run that timed out")?;
+                let what = format!("the run timed out after using {used:?} of CPU time");
                 return Ok(failed(plan, "ends", what));
             }
         }
@@ -78,10 +81,10 @@ pub(super) fn run(plan: &Plan, bug: Option<&str>, trace: Option<&Path>) -> Resul
     let text = String::from_utf8_lossy(&output.stdout);
     match text.lines().last().map(serde_json::from_str) {
         Some(Ok(verdict)) => Ok(verdict),
-        Some(Err(error)) => bail!("a run's verdict cannot be read: {error}"),
+        Some(Err(error)) => bail!("cannot parse the run's verdict: {error}"),
         None => {
-            let words = String::from_utf8_lossy(&output.stderr);
-            let last = words.lines().rev().take(5).collect::<Vec<_>>().join("; ");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let last = stderr.lines().rev().take(5).collect::<Vec<_>>().join("; ");
             Ok(failed(
                 plan,
                 "lives",
@@ -102,11 +105,11 @@ fn cpu_time(pid: u32) -> Result<Duration> {
     ))
 }
 
-fn failed(plan: &Plan, promise: &str, what: String) -> Verdict {
+fn failed(plan: &Plan, invariant: &str, what: String) -> Verdict {
     Verdict {
         seed: plan.seed,
-        broken: Some(Breach {
-            promise: promise.to_owned(),
+        broken: Some(Failure {
+            invariant: invariant.to_owned(),
             what,
         }),
         hash: String::new(),

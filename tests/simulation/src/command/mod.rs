@@ -1,5 +1,7 @@
-//! The command line: which seeds to run and how. Every seed runs in a process of its own, so that nothing is left of an earlier one: not
-//! even a counter in a library. This process starts them, as many at once as there are cores, and reads their verdicts.
+//! The command line of `tests/sim`.
+//!
+//! Each seed runs in its own child process, so that no state carries over between seeds, not even a counter in a library. The
+//! parent runs one child per core and collects their verdicts.
 
 mod bugs;
 mod child;
@@ -15,16 +17,16 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 
-use crate::plan::{Application, Plan, Schedules, Upkeep};
+use crate::plan::{Application, Plan, Scenario, Schedules};
 
-/// Runs the whole control plane in simulated worlds and says whether it kept its promises.
+/// Runs the control plane in simulated worlds and checks its invariants.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "tests/sim", about, long_about = None)]
 struct Arguments {
     /// How many seeds to run.
     #[arg(long, value_name = "N", default_value_t = 50)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed to run.
     #[arg(long, value_name = "S", default_value_t = 1)]
     first_seed: u64,
     /// Run this seed only, and write its whole trace.
@@ -36,31 +38,31 @@ struct Arguments {
     /// Find the smallest plan of this seed that still fails, print it, and write its trace.
     #[arg(long, value_name = "S")]
     shrink: Option<u64>,
-    /// Run the seeds that ever failed.
+    /// Run the seeds and plans in regressions.txt, which failed in the past.
     #[arg(long)]
     regressions: bool,
     /// Run each seed twice, in two processes, and compare the hashes of their traces.
     #[arg(long)]
     check_determinism: bool,
-    /// Look for the mistakes that are put into the product on purpose, with up to 1,000 seeds each.
+    /// Check that the simulation finds each deliberate bug within 200 seeds.
     #[arg(long)]
     bugs: bool,
-    /// With --bugs, look for this one only; without, run with it in place.
+    /// With --bugs, search for this bug only. Without --bugs, run with this bug enabled.
     #[arg(long, value_name = "NAME")]
     bug: Option<String>,
-    /// With --bugs, look for three of them: others for each number, all in turn.
+    /// With --bugs, search for three bugs only. Consecutive numbers rotate through all bugs.
     #[arg(long, value_name = "NUMBER")]
     turn: Option<usize>,
-    /// Worlds of 3 nodes, 3 agents and 4 clients only: the size by which speed is measured.
+    /// Use only worlds of 3 nodes, 3 agents and 4 clients, the size used to measure speed.
     #[arg(long)]
     usual: bool,
-    /// Have services in every world, or in none; otherwise the seed says so.
+    /// Create services in every world, or in none. By default the seed decides.
     #[arg(long, value_name = "true|false")]
     services: Option<bool>,
     /// Worlds of 200 schedules that fire five times each, while leaders die and clocks jump.
     #[arg(long, conflicts_with_all = ["usual", "services"])]
     schedules: bool,
-    /// Worlds of a web service and a database on a sticky volume only; otherwise a sixth of all worlds are such.
+    /// Use only worlds with a web service and a database on a sticky volume. By default these are a sixth of all worlds.
     #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "permanent_faults", "slow"])]
     application: bool,
     /// Worlds in which a service and its machines are scaled, instances are rolled, or images are collected, while leaders fail.
@@ -69,7 +71,7 @@ struct Arguments {
     /// Worlds in which backups from earlier moments are restored while a database is moved.
     #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "controllers", "permanent_faults", "slow"])]
     restores: bool,
-    /// The same worlds, in which machines are also cloned, rolled back, and rebooted without a leader.
+    /// Like --restores, but machines are also cloned, rolled back, and rebooted without a leader.
     #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "controllers", "restores", "permanent_faults", "slow"])]
     clones: bool,
     /// Add faults that never end to every world.
@@ -81,16 +83,16 @@ struct Arguments {
     /// Run a plan from a file instead of drawing one from a seed.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// How many seeds to run at once; as many as there are cores if not given.
+    /// How many seeds to run at once. The default is the number of cores.
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
-    /// Where traces of failed seeds go.
+    /// The directory for the traces of failed seeds.
     #[arg(long, value_name = "DIR", default_value = "target/simulation")]
     traces: PathBuf,
     /// Print one line of JSON for each seed.
     #[arg(long)]
     json: bool,
-    /// Run one plan, read from standard input, in this process, and print the verdict; with a trace if it is given a file for it.
+    /// Read one plan from standard input, run it in this process, and print the verdict.
     #[arg(long, hide = true)]
     child: bool,
     /// Where a child writes its trace.
@@ -98,30 +100,31 @@ struct Arguments {
     trace: Option<PathBuf>,
 }
 
-/// Exit codes: all held, something did not, the tool was used wrongly or failed itself.
-const FALLS_SHORT: u8 = 1;
-const TROUBLE: u8 = 2;
+/// The exit code when a check failed.
+const EXIT_CHECK_FAILED: u8 = 1;
+/// The exit code for a usage error or an error in the tool itself.
+const EXIT_ERROR: u8 = 2;
 
 /// Runs the command.
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = if arguments.child {
-        child::live(&arguments).map(|()| true)
+        child::main_of_child(&arguments).map(|()| true)
     } else {
         command(&arguments)
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::from(FALLS_SHORT),
+        Ok(false) => ExitCode::from(EXIT_CHECK_FAILED),
         Err(error) => {
             eprintln!("tests/sim: {error:#}");
-            ExitCode::from(TROUBLE)
+            ExitCode::from(EXIT_ERROR)
         }
     }
 }
 
-/// What was asked for; true if all held.
+/// Runs the selected mode. Returns whether all its checks passed.
 fn command(arguments: &Arguments) -> Result<bool> {
     if let Some(seed) = arguments.show {
         println!("{}", serde_json::to_string_pretty(&arguments.draw(seed))?);
@@ -146,13 +149,13 @@ fn command(arguments: &Arguments) -> Result<bool> {
 impl Arguments {
     fn draw(&self, seed: u64) -> Plan {
         if self.clones {
-            return Plan::of_upkeep(seed, Upkeep::Clones);
+            return Plan::of_scenario(seed, Scenario::Clones);
         }
         if self.restores {
-            return Plan::of_upkeep(seed, Upkeep::Restores);
+            return Plan::of_scenario(seed, Scenario::Restores);
         }
         if self.controllers {
-            return Plan::of_upkeep(seed, Upkeep::of(seed));
+            return Plan::of_scenario(seed, Scenario::of(seed));
         }
         if self.application {
             return Plan::of_application(seed, Application::of(seed));

@@ -1,34 +1,34 @@
-//! The seeds and plans of `regressions.txt`: those that failed once and must hold, and those that are known to fail.
+//! Runs `regressions.txt`, which lists seeds and plans that once failed and must now pass, and any that are known to still fail.
 
 use anyhow::{Context, Result};
 
 use super::{Arguments, child, report};
-use crate::plan::{Application, Plan, Upkeep};
+use crate::plan::{Application, Plan, Scenario};
 use crate::run::Verdict;
 
 const REGRESSIONS: &str = include_str!("../../regressions.txt");
-/// Separates a line's plan from the promise that it is known to break.
+/// Separates a line's plan from the invariant that it is known to violate.
 const EXPECTED: &str = " is expected to break ";
 
 struct Regression {
     plan: Plan,
-    /// The promise that an open fault breaks.
+    /// The invariant that this plan is expected to violate because of an unfixed bug.
     breaks: Option<String>,
 }
 
-/// Runs them all. An expected failure that holds, or breaks another promise, fails too, so that the list stays true.
+/// Runs all regressions. To keep the list accurate, an expected failure is an error if it passes or violates a different invariant.
 pub(super) fn run(arguments: &Arguments) -> Result<bool> {
     let (mut plans, mut is_as_listed) = (Vec::new(), true);
     for Regression { plan, breaks } in read(REGRESSIONS)? {
-        let Some(promise) = breaks else {
+        let Some(invariant) = breaks else {
             plans.push(plan);
             continue;
         };
         let verdict = child::run(&plan, arguments.bug.as_deref(), None)?;
-        match surprise(&promise, &verdict) {
-            None => eprintln!("seed {} breaks {promise}, as expected", plan.seed),
-            Some(surprise) => {
-                eprintln!("seed {}{EXPECTED}{promise}, but {surprise}", plan.seed);
+        match mismatch(&invariant, &verdict) {
+            None => eprintln!("seed {} breaks {invariant}, as expected", plan.seed),
+            Some(mismatch) => {
+                eprintln!("seed {}{EXPECTED}{invariant}, but {mismatch}", plan.seed);
                 is_as_listed = false;
             }
         }
@@ -40,11 +40,12 @@ pub(super) fn plans() -> Result<Vec<Plan>> {
     Ok(read(REGRESSIONS)?.into_iter().map(|it| it.plan).collect())
 }
 
-fn surprise(promise: &str, verdict: &Verdict) -> Option<String> {
+/// Describes how the verdict differs from the expected violation, if it does.
+fn mismatch(invariant: &str, verdict: &Verdict) -> Option<String> {
     match &verdict.broken {
-        None => Some("holds: correct its line in regressions.txt".to_owned()),
-        Some(breach) if breach.promise == promise => None,
-        Some(breach) => Some(format!("breaks {}: {}", breach.promise, breach.what)),
+        None => Some("it passed; correct its line in regressions.txt".to_owned()),
+        Some(failure) if failure.invariant == invariant => None,
+        Some(failure) => Some(format!("breaks {}: {}", failure.invariant, failure.what)),
     }
 }
 
@@ -53,7 +54,7 @@ fn read(text: &str) -> Result<Vec<Regression>> {
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let regressions = lines.map(|line| {
         let (text, breaks) = match line.split_once(EXPECTED) {
-            Some((text, promise)) => (text, Some(promise.to_owned())),
+            Some((text, invariant)) => (text, Some(invariant.to_owned())),
             None => (line, None),
         };
         let plan = plan(text).with_context(|| format!("read regression {line}"))?;
@@ -62,7 +63,7 @@ fn read(text: &str) -> Result<Vec<Regression>> {
     regressions.collect()
 }
 
-/// A seed, perhaps with the kind of its world, or a plan as JSON.
+/// Parses either a seed with an optional kind of world, or a plan in JSON.
 fn plan(text: &str) -> Result<Plan> {
     let (first, rest) = text.split_once(' ').unwrap_or((text, ""));
     match (first.parse(), rest) {
@@ -77,9 +78,9 @@ fn plan(text: &str) -> Result<Plan> {
             Ok(Plan::draw_lasting(seed).draw_services().draw_replacements())
         }
         (Ok(seed), "with an application") => Ok(Plan::of_application(seed, Application::of(seed))),
-        (Ok(seed), "with clones") => Ok(Plan::of_upkeep(seed, Upkeep::Clones)),
-        (Ok(seed), "with restores") => Ok(Plan::of_upkeep(seed, Upkeep::Restores)),
-        (Ok(seed), "with controllers") => Ok(Plan::of_upkeep(seed, Upkeep::of(seed))),
+        (Ok(seed), "with clones") => Ok(Plan::of_scenario(seed, Scenario::Clones)),
+        (Ok(seed), "with restores") => Ok(Plan::of_scenario(seed, Scenario::Restores)),
+        (Ok(seed), "with controllers") => Ok(Plan::of_scenario(seed, Scenario::of(seed))),
         (Ok(seed), "without services") => Ok(Plan::draw_lasting(seed).without_services()),
         (Ok(seed), "with services") => Ok(Plan::draw_lasting(seed).with_services()),
         _ => Ok(serde_json::from_str(text)?),
@@ -89,24 +90,24 @@ fn plan(text: &str) -> Result<Plan> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::Breach;
+    use crate::run::Failure;
 
     #[test]
-    fn an_expected_failure_must_break_the_promise_that_it_names() {
+    fn an_expected_failure_must_break_the_invariant_that_it_names() {
         let lines = "# why\n7\n8 with services is expected to break I19 availability";
         let listed = read(lines).expect("valid lines");
         let breaks: Vec<_> = listed.iter().map(|it| it.breaks.as_deref()).collect();
         assert_eq!(breaks, [None, Some("I19 availability")]);
 
-        let verdict = |promise: Option<&str>| Verdict {
-            broken: promise.map(|promise| Breach {
-                promise: promise.to_owned(),
+        let verdict = |invariant: Option<&str>| Verdict {
+            broken: invariant.map(|invariant| Failure {
+                invariant: invariant.to_owned(),
                 what: String::new(),
             }),
             ..Verdict::default()
         };
-        assert_eq!(surprise("I1", &verdict(Some("I1"))), None);
-        assert!(surprise("I1", &verdict(Some("I3"))).is_some());
-        assert!(surprise("I1", &verdict(None)).is_some());
+        assert_eq!(mismatch("I1", &verdict(Some("I1"))), None);
+        assert!(mismatch("I1", &verdict(Some("I3"))).is_some());
+        assert!(mismatch("I1", &verdict(None)).is_some());
     }
 }

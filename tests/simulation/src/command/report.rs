@@ -1,4 +1,4 @@
-//! Runs many plans at once and says how they went.
+//! Runs plans in parallel and reports their results.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,20 +12,20 @@ use super::{Arguments, child};
 use crate::plan::Plan;
 use crate::run::Verdict;
 
-/// A sign of life during long runs.
+/// A progress line is printed each time this many seeds have finished.
 const PROGRESS: usize = 500;
 
-/// Runs every plan once; true if no promise broke.
+/// Runs every plan once. Returns whether all of them passed.
 pub(super) fn run_all(arguments: &Arguments, plans: &[Plan]) -> Result<bool> {
     let began = Instant::now();
     let done = AtomicUsize::new(0);
-    let verdicts = each(arguments.jobs(), plans, |plan| {
+    let verdicts = map_parallel(arguments.jobs(), plans, |plan| {
         let trace = arguments
             .wants_traces()
             .then(|| arguments.trace_path(plan))
             .transpose()?;
         let verdict = child::run(plan, arguments.bug.as_deref(), trace.as_deref())?;
-        arguments.tell(plan, &verdict)?;
+        arguments.print_verdict(plan, &verdict)?;
         let count = done.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_multiple_of(PROGRESS) {
             eprintln!(
@@ -40,27 +40,27 @@ pub(super) fn run_all(arguments: &Arguments, plans: &[Plan]) -> Result<bool> {
         .iter()
         .filter(|verdict| verdict.broken.is_some())
         .count();
-    sum_up(&verdicts, broken, began.elapsed());
+    print_summary(&verdicts, broken, began.elapsed());
     Ok(broken == 0)
 }
 
 impl Arguments {
-    /// Where the trace of a plan goes.
+    /// Returns the path of a plan's trace file, and creates its directory.
     pub(super) fn trace_path(&self, plan: &Plan) -> Result<PathBuf> {
         fs::create_dir_all(&self.traces)
             .with_context(|| format!("create {}", self.traces.display()))?;
         Ok(self.traces.join(format!("seed-{}.trace", plan.seed)))
     }
 
-    /// Says how a seed went, if that is worth a line; a failed one is run again for its whole trace.
-    fn tell(&self, plan: &Plan, verdict: &Verdict) -> Result<()> {
+    /// Prints a seed's result if it failed or if output was requested. A failed seed is run again to record its full trace.
+    fn print_verdict(&self, plan: &Plan, verdict: &Verdict) -> Result<()> {
         if self.json {
             println!("{}", serde_json::to_string(verdict)?);
         }
-        let Some(breach) = &verdict.broken else {
+        let Some(failure) = &verdict.broken else {
             if self.wants_traces() && !self.json {
                 println!(
-                    "seed {} holds; hash {}; trace {}",
+                    "seed {} passed; hash {}; trace {}",
                     plan.seed,
                     verdict.hash,
                     self.trace_path(plan)?.display()
@@ -72,37 +72,37 @@ impl Arguments {
         if !self.wants_traces() {
             child::run(plan, self.bug.as_deref(), Some(&path))?;
         }
-        let mut like = if self.usual { " --usual" } else { "" }.to_owned();
+        let mut flags = if self.usual { " --usual" } else { "" }.to_owned();
         if self.schedules {
-            like.push_str(" --schedules");
+            flags.push_str(" --schedules");
         }
         if self.restores {
-            like.push_str(" --restores");
+            flags.push_str(" --restores");
         }
         if self.controllers {
-            like.push_str(" --controllers");
+            flags.push_str(" --controllers");
         }
         if self.application {
-            like.push_str(" --application");
+            flags.push_str(" --application");
         }
         if self.permanent_faults {
-            like.push_str(" --permanent-faults");
+            flags.push_str(" --permanent-faults");
         }
         if self.slow {
-            like.push_str(" --slow");
+            flags.push_str(" --slow");
         }
         if let Some(services) = self.services {
-            like.push_str(&format!(" --services {services}"));
+            flags.push_str(&format!(" --services {services}"));
         }
         if let Some(bug) = &self.bug {
-            like.push_str(&format!(" --bug {bug}"));
+            flags.push_str(&format!(" --bug {bug}"));
         }
         eprintln!(
             "seed {} BROKEN {}: {}",
-            plan.seed, breach.promise, breach.what
+            plan.seed, failure.invariant, failure.what
         );
         eprintln!(
-            "  again: tests/sim{like} --seed {0}   smaller: tests/sim{like} --shrink {0}   trace: {1}",
+            "  reproduce: tests/sim{flags} --seed {0}   minimize: tests/sim{flags} --shrink {0}   trace: {1}",
             plan.seed,
             path.display()
         );
@@ -110,7 +110,7 @@ impl Arguments {
     }
 }
 
-fn sum_up(verdicts: &[Verdict], broken: usize, took: Duration) {
+fn print_summary(verdicts: &[Verdict], broken: usize, took: Duration) {
     let sum = |part: fn(&Verdict) -> u64| verdicts.iter().map(part).sum::<u64>();
     let (simulated, cpu) = (
         sum(|verdict| verdict.simulated_ms),
@@ -127,8 +127,8 @@ fn sum_up(verdicts: &[Verdict], broken: usize, took: Duration) {
     );
 }
 
-/// Does something for each plan, several at once; the results are in the order of the plans.
-pub(super) fn each<T: Send>(
+/// Calls `work` for each plan on up to `jobs` threads. The results are in the order of the plans.
+pub(super) fn map_parallel<T: Send>(
     jobs: usize,
     plans: &[Plan],
     work: impl Fn(&Plan) -> Result<T> + Sync,
@@ -144,7 +144,7 @@ pub(super) fn each<T: Send>(
                     let result = work(plan);
                     let is_lost = result.is_err();
                     done.lock()
-                        .expect("nobody panics with it")
+                        .expect("no thread panics while it holds the lock")
                         .push((at, result));
                     if is_lost {
                         return;
@@ -153,7 +153,9 @@ pub(super) fn each<T: Send>(
             });
         }
     });
-    let mut done = done.into_inner().expect("nobody panics with it");
+    let mut done = done
+        .into_inner()
+        .expect("no thread panics while it holds the lock");
     done.sort_by_key(|(at, _)| *at);
     done.into_iter().map(|(_, result)| result).collect()
 }

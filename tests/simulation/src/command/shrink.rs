@@ -1,39 +1,39 @@
-//! Makes a failing plan smaller: fewer faults, shorter, fewer machines and clients, for as long as the same promise still breaks.
+//! Minimizes a failing plan. Removes faults, time, machines and clients for as long as the plan still violates the same invariant.
 
 use anyhow::Result;
 
 use super::{Arguments, child};
 use crate::plan::Plan;
-use crate::world::network::Weather;
+use crate::world::network::NetworkConditions;
 
-/// Plans tried at most; each costs about a second.
+/// The maximum number of candidate plans to run. Each takes about a second.
 const TRIES: usize = 400;
 
-/// Shrinks a plan, prints the smallest that fails in the same way, and writes its trace. True if it does not fail at all.
+/// Prints the smallest plan found that fails in the same way, and writes its trace. Returns `true` if the original plan passes.
 pub(super) fn shrink(arguments: &Arguments, plan: Plan) -> Result<bool> {
-    let Some(breach) = child::run(&plan, arguments.bug.as_deref(), None)?.broken else {
-        println!("seed {} holds: there is nothing to shrink", plan.seed);
+    let Some(failure) = child::run(&plan, arguments.bug.as_deref(), None)?.broken else {
+        println!("seed {} passed, so there is nothing to shrink", plan.seed);
         return Ok(true);
     };
     let before = plan.faults.len();
-    let mut shrinking = Shrinking {
-        promise: breach.promise,
+    let mut shrinker = Shrinker {
+        invariant: failure.invariant,
         smallest: plan,
         tries: 0,
         bug: arguments.bug.clone(),
     };
-    while shrinking.round()? {}
-    let Shrinking {
+    while shrinker.round()? {}
+    let Shrinker {
         smallest, tries, ..
-    } = shrinking;
+    } = shrinker;
     let path = arguments.trace_path(&smallest)?;
     let verdict = child::run(&smallest, arguments.bug.as_deref(), Some(&path))?;
     println!("{}", serde_json::to_string(&smallest)?);
     let what = verdict
         .broken
-        .map(|breach| format!("{}: {}", breach.promise, breach.what));
+        .map(|failure| format!("{}: {}", failure.invariant, failure.what));
     eprintln!(
-        "seed {}, {before} faults to {} in {tries} tries",
+        "seed {}: reduced {before} faults to {} in {tries} runs",
         smallest.seed,
         smallest.faults.len()
     );
@@ -42,32 +42,32 @@ pub(super) fn shrink(arguments: &Arguments, plan: Plan) -> Result<bool> {
     }
     eprintln!("  BROKEN {}", what.unwrap_or_default());
     eprintln!(
-        "  trace {}; to run it: put the line on standard output into a file for --plan",
+        "  trace {}; to reproduce, save the printed JSON to a file and pass it to --plan",
         path.display()
     );
     Ok(false)
 }
 
-struct Shrinking {
-    promise: String,
+struct Shrinker {
+    invariant: String,
     smallest: Plan,
     tries: usize,
     bug: Option<String>,
 }
 
-impl Shrinking {
-    /// Tries everything once; true if something helped.
+impl Shrinker {
+    /// Tries each reduction once. Returns whether another round is worthwhile.
     fn round(&mut self) -> Result<bool> {
         let mut has_helped = self.drop_faults()?;
-        for lessen in LESSEN {
+        for reduce in REDUCTIONS {
             let mut plan = self.smallest.clone();
-            lessen(&mut plan);
+            reduce(&mut plan);
             has_helped |= self.accept(plan)?;
         }
         Ok(has_helped && self.tries < TRIES)
     }
 
-    /// Halves, then quarters, then single faults.
+    /// Tries to remove faults in chunks: first halves, then quarters, and so on down to single faults.
     fn drop_faults(&mut self) -> Result<bool> {
         let mut has_helped = false;
         let mut size = self.smallest.faults.len().div_ceil(2);
@@ -88,7 +88,7 @@ impl Shrinking {
         Ok(has_helped)
     }
 
-    /// Takes a smaller plan if it is one and still fails in the same way.
+    /// Keeps the candidate if it differs from the smallest plan so far and still violates the same invariant.
     fn accept(&mut self, plan: Plan) -> Result<bool> {
         let is_other = serde_json::to_string(&plan)? != serde_json::to_string(&self.smallest)?;
         if !is_other || self.tries >= TRIES {
@@ -98,7 +98,7 @@ impl Shrinking {
         let verdict = child::run(&plan, self.bug.as_deref(), None)?;
         let fails = verdict
             .broken
-            .is_some_and(|breach| breach.promise == self.promise);
+            .is_some_and(|failure| failure.invariant == self.invariant);
         if fails {
             self.smallest = plan;
         }
@@ -107,7 +107,7 @@ impl Shrinking {
 }
 
 /// Ways to make a plan smaller besides leaving faults out.
-const LESSEN: [fn(&mut Plan); 8] = [
+const REDUCTIONS: [fn(&mut Plan); 8] = [
     |plan| *plan = plan.clone().without_services(),
     |plan| {
         let last = plan
@@ -120,7 +120,7 @@ const LESSEN: [fn(&mut Plan); 8] = [
     |plan| plan.safety_ms = plan.safety_ms * 2 / 3,
     |plan| plan.clients = (plan.clients - 1).max(1),
     |plan| plan.hosts = (plan.hosts - 1).max(1),
-    |plan| plan.weather = Weather::fair(),
+    |plan| plan.conditions = NetworkConditions::fair(),
     |plan| {
         for fault in &mut plan.faults {
             fault.for_ms = fault.for_ms.div_ceil(2);

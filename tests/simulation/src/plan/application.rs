@@ -1,32 +1,33 @@
-//! Worlds of one application: a web service, and a database on a sticky volume. There are no other clients, so every stop has a known cause.
+//! Plans that run one application: a web service, and a database on a sticky volume. There are no other clients, so every task
+//! stop has a known cause.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-use super::{Fault, Plan, Target, What};
+use super::{Fault, FaultKind, Plan, Target};
 use crate::world::Place;
-use crate::world::network::Weather;
+use crate::world::network::NetworkConditions;
 
 const STREAM: u64 = 0x6170_706c_6963_6174;
-/// Their share of all seeds.
+/// One in this many seeds gets an application plan.
 const ONE_IN: u32 = 6;
 /// The services are created before the first fault.
 const FIRST_FAULT_MS: u64 = 5_000;
 const SAFETY_MS: u64 = 180_000;
 
-/// What the application goes through.
+/// The kind of faults that the application is exposed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Application {
-    /// Only the control plane fails, or its network. Nobody asks for a stop.
+    /// Only the control plane or its network fails. No client stops a task.
     Outages,
     /// Machines fail, and an operator releases the volume and chooses other copies.
     Volumes,
 }
 
 impl Plan {
-    /// The world of this seed, if it is one of an application.
+    /// Returns the seed's application plan, or `None` if the seed is not selected for an application.
     #[must_use]
     pub fn draw_application(seed: u64) -> Option<Self> {
         let mut rng = SmallRng::seed_from_u64(seed ^ STREAM);
@@ -34,7 +35,7 @@ impl Plan {
         is_drawn.then(|| Self::of_application(seed, Application::of(seed)))
     }
 
-    /// A world of this seed with only the application.
+    /// Generates a plan whose only workload is the application.
     #[must_use]
     pub fn of_application(seed: u64, application: Application) -> Self {
         let mut rng = SmallRng::seed_from_u64(!seed ^ STREAM);
@@ -43,7 +44,7 @@ impl Plan {
             hosts: rng.random_range(2..=4),
             safety_ms: SAFETY_MS,
             lost_after_ms: rng.random_range(12_000..=20_000),
-            weather: Weather::fair(),
+            conditions: NetworkConditions::fair(),
             faults: Vec::new(),
             application: Some(application),
             ..Self::draw_usual(seed).with_services()
@@ -67,7 +68,7 @@ impl Plan {
 }
 
 impl Application {
-    /// Each kind is that of every other seed.
+    /// Selects `Outages` for even seeds and `Volumes` for odd seeds.
     #[must_use]
     pub fn of(seed: u64) -> Self {
         if seed.is_multiple_of(2) {
@@ -78,23 +79,23 @@ impl Application {
     }
 }
 
-fn outage(rng: &mut SmallRng, hosts: u32) -> What {
+fn outage(rng: &mut SmallRng, hosts: u32) -> FaultKind {
     match rng.random_range(0..6) {
-        0 => What::Blackout,
-        1 => What::Kill(Target::Leader),
-        2 => What::Isolate(Target::Leader),
-        _ => What::Split((0..hosts).map(Place::Host).collect()),
+        0 => FaultKind::Blackout,
+        1 => FaultKind::Kill(Target::Leader),
+        2 => FaultKind::Isolate(Target::Leader),
+        _ => FaultKind::Split((0..hosts).map(Place::Host).collect()),
     }
 }
 
-pub(super) fn machine_fault(rng: &mut SmallRng, hosts: u32) -> What {
+pub(super) fn machine_fault(rng: &mut SmallRng, hosts: u32) -> FaultKind {
     let host = rng.random_range(0..hosts);
     match rng.random_range(0..8) {
         0 => outage(rng, hosts),
-        1 => What::HostPower(host),
-        2 => What::KillAgent(host),
-        3 => What::RuntimeRefuses(host),
-        4 => What::RuntimeSlow(host, 3_000),
-        _ => What::Isolate(Target::Host(host)),
+        1 => FaultKind::HostPower(host),
+        2 => FaultKind::KillAgent(host),
+        3 => FaultKind::RuntimeRefuses(host),
+        4 => FaultKind::RuntimeSlow(host, 3_000),
+        _ => FaultKind::Isolate(Target::Host(host)),
     }
 }

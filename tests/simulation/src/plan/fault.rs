@@ -1,11 +1,11 @@
-//! Faults: what goes wrong, where, when and for how long. How each is done is in `run::nemesis`.
+//! The faults that a plan can contain. `run::nemesis` injects them.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::world::Place;
-use crate::world::network::Weather;
+use crate::world::network::NetworkConditions;
 
 /// One fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -15,126 +15,126 @@ pub struct Fault {
     pub at_ms: u64,
     /// How long it lasts.
     pub for_ms: u64,
-    /// What it is.
-    pub what: What,
+    /// The kind of fault and its target.
+    pub what: FaultKind,
 }
 
-/// Whom a fault hits.
+/// The node, host or client that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Target {
-    /// Whoever leads when the fault begins; the first node if nobody does.
+    /// The leader at the start of the fault, or node 1 if there is no leader.
     Leader,
-    /// This node.
+    /// The node with this id.
     Node(u64),
-    /// This machine.
+    /// The host with this number.
     Host(u32),
-    /// This client.
+    /// The client with this number.
     Client(u32),
 }
 
 /// Kinds of faults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum What {
-    /// Nothing gets from the one to the other; the other way is open.
+pub enum FaultKind {
+    /// Drops traffic from the first target to the second. The opposite direction still works.
     Cut(Target, Target),
-    /// Nothing gets to or from it.
+    /// Drops all traffic to and from the target.
     Isolate(Target),
-    /// What it says is not heard by anybody.
+    /// Drops all traffic from the target.
     Mute(Target),
-    /// It hears nothing.
+    /// Drops all traffic to the target.
     Deafen(Target),
-    /// Nothing gets from these places to all others, nor back.
+    /// Partitions the listed nodes, hosts and clients from all others.
     Split(Vec<Place>),
-    /// Messages from the one to the other take longer, by so many milliseconds.
+    /// Delays messages from the first target to the second by the given milliseconds.
     Slow(Target, Target, u64),
-    /// Messages between this node and all others take longer, by so many milliseconds each way.
+    /// Delays messages between this node and all other nodes by the given milliseconds in each direction.
     SlowLinks(Target, u64),
-    /// Of all other nodes, the first reaches only the second.
+    /// Cuts the first node off from every node except the second.
     ReachesOnly(Target, Target),
-    /// The node cannot open connections to other nodes. Those that others open to it work.
+    /// The node cannot open connections to other nodes. Incoming connections still work.
     Firewall(Target),
-    /// The same for the next node that wins an election, from that moment on.
+    /// Applies `Firewall` to the next node that wins an election, at the moment it wins.
     FirewallNextLeader,
     /// Between this node and the others, large appends and snapshots never arrive, as behind a link with too small an MTU.
     DropsLarge(Target),
-    /// The whole network is like this.
-    Storm(Weather),
-    /// The node's process is killed; the machine goes on. Afterwards it starts again.
+    /// Applies these delays and loss rates to the whole network.
+    Storm(NetworkConditions),
+    /// Kills the node's process while its machine stays up. The node restarts when the fault ends.
     Kill(Target),
     /// The node's machine loses power. Afterwards it starts again.
     Power(Target),
-    /// The same, just before this operation of its disk, counted from when the fault begins.
+    /// The node's machine loses power after the given number of further disk operations.
     PowerAfter(Target, u64),
     /// All nodes lose power at once.
     Blackout,
-    /// The node is stopped in order and started again.
+    /// The node is shut down gracefully and restarted.
     Restart(Target),
-    /// No fault, and it does not end: an operator has the nodes change.
-    Operate(Order),
-    /// An operation of the node's disk fails, after so many from when the fault begins.
+    /// An operator changes the cluster. Unlike a real fault, the change is never undone.
+    Operate(OperatorAction),
+    /// One disk operation of the node fails, after the given number of further operations.
     DiskFails(Target, u64),
-    /// The node's disk has no room.
+    /// The node's disk is full.
     DiskFull(Target),
-    /// A sync of the node's disk takes longer, by so many milliseconds.
+    /// Each fsync on the node takes the given milliseconds longer.
     DiskSlow(Target, u64),
-    /// No sync of the node's disk returns. Afterwards the node is restarted.
+    /// Each fsync on the node hangs. The node is restarted when the fault ends.
     DiskHangs(Target),
-    /// The wall clock there jumps by so many milliseconds, and back afterwards.
+    /// The target's wall clock jumps by the given milliseconds, and jumps back when the fault ends.
     ClockJump(Target, i64),
-    /// The agent there is killed and started again.
+    /// The host's agent is killed and restarted.
     KillAgent(u32),
-    /// The agent there is killed over and over.
+    /// The host's agent is killed repeatedly.
     FlapAgent(u32),
     /// A second agent with the same identity runs on a machine of its own.
     CloneAgent(u32),
     /// The machine loses power, with its agent and all containers.
     HostPower(u32),
-    /// The container runtime there takes longer, by up to so many milliseconds.
+    /// Each call to the host's container runtime takes up to the given milliseconds longer.
     RuntimeSlow(u32, u64),
-    /// The container runtime there refuses everything.
+    /// Every call to the host's container runtime fails.
     RuntimeRefuses(u32),
 }
 
-/// What an operator asks of the cluster, by the commands of `quorate node`.
+/// An operator's action on the nodes, as done with the `quorate node` commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Order {
-    /// A new node comes beside the others, with an empty disk.
+pub enum OperatorAction {
+    /// Adds a node with an empty disk.
     Join,
-    /// Such a node takes this one's place for good.
+    /// Permanently replaces the target with a new node.
     Replace(Target),
-    /// This one leaves for good, where that does no harm.
+    /// Permanently removes the target, if that is safe.
     Remove(Target),
-    /// This one leads from now on.
+    /// Transfers leadership to the target.
     Transfer(Target),
-    /// This one votes from now on, whatever number of voters that makes.
+    /// Makes the target a voter, even if the number of voters becomes even.
     Promote(Target),
-    /// This one is started anew with the next program.
+    /// Restarts the target with the next release.
     Upgrade(Target),
-    /// The same with the program before, which works until all know the next.
+    /// Restarts the target with the previous release. This works only until all nodes have been upgraded.
     Downgrade(Target),
-    /// All nodes but one are lost for good, and that one goes on alone: the one whose disk holds the most.
+    /// Forces a new cluster from the node with the newest log. All other nodes are permanently lost.
     Recover,
-    /// The disk of this one is not what it was. If the node can not go on with it, a new one takes its place.
+    /// Damages the target's disk. If the node cannot continue with that disk, a new node replaces it.
     Spoil(Target, Damage),
 }
 
-/// What becomes of a disk.
+/// A kind of disk damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Damage {
-    /// Somebody puts back a copy that is so many milliseconds old.
+    /// The disk is rolled back by the given milliseconds.
     Older(u64),
-    /// Nothing is left on it.
+    /// The disk is wiped.
     Empty,
-    /// One bit is another: this one of all, counted round and round.
+    /// The bit at this offset is flipped. The offset wraps around the total size of all files.
     Flipped(u64),
 }
 
-impl What {
-    /// The kind, for tables.
+impl FaultKind {
+    /// A short name for the kind of fault.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {

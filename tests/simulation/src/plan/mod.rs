@@ -1,31 +1,34 @@
-//! What a seed decides before the run begins: how big the world is, what clients do, and which faults happen when. A plan is a value
-//! that can be written down, read back and made smaller.
+//! The plan of a run: the size of the world, the clients' workload, and the schedule of faults.
+//!
+//! A plan is generated from a seed before the run begins. It is plain data, so it can be saved as JSON, loaded and shrunk.
 
 mod application;
 mod availability;
+mod bug_scenarios;
+mod controllers;
 mod draw;
 mod fault;
-mod scenarios;
 mod schedules;
-mod upkeep;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::workload::Mix;
-use crate::world::network::Weather;
+use crate::world::network::NetworkConditions;
 
 pub use application::Application;
-pub use fault::{Damage, Fault, Order, Target, What};
+pub use controllers::Scenario;
+pub use fault::{Damage, Fault, FaultKind, OperatorAction, Target};
 pub use schedules::{NO_SNAPSHOTS, SCHEDULES_BEGIN_MS, Schedules, WATCHED_BY_RULE};
-pub use upkeep::Upkeep;
+#[doc(hidden)]
+pub use {FaultKind as What, OperatorAction as Order, Scenario as Upkeep};
 
-/// Everything about a run. Two runs of equal plans are equal.
+/// The complete input of a run. Equal plans produce identical runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Plan {
-    /// What was drawn from, and all that is drawn during the run.
+    /// The seed that generated this plan. It also seeds all random choices during the run.
     pub seed: u64,
     /// How many nodes: 1, 3 or 5.
     pub nodes: u64,
@@ -35,27 +38,28 @@ pub struct Plan {
     pub clients: u32,
     /// How long faults happen, in simulated milliseconds.
     pub safety_ms: u64,
-    /// How long everything may take to come to rest after that.
+    /// How long the cluster may take to converge after the faults end.
     pub liveness_ms: u64,
-    /// Entries between two snapshots, and entries kept behind one: few, so that both happen often.
+    /// The number of log entries between snapshots. It is small, so that snapshots and compaction happen often.
     pub snapshot_every: u64,
-    /// Entries kept behind a snapshot.
+    /// The number of entries before a snapshot that compaction retains.
     pub entries_kept: u64,
-    /// How often leaders show that they are there.
+    /// The interval between Raft heartbeats.
     pub heartbeat_ms: u64,
-    /// How long followers wait for it, at least and at most.
+    /// The minimum and maximum election timeout.
     pub election_ms: (u64, u64),
-    /// An instance silent for longer loses its tasks.
+    /// An instance that is silent for longer than this loses its tasks.
     pub lost_after_ms: u64,
     /// How long ended tasks stay visible.
     pub stopped_kept_ms: u64,
     /// How long ended containers stay on their machines.
     pub cleanup_wait_ms: u64,
-    /// What a sync of a disk takes, in microseconds.
+    /// The minimum and maximum duration of an fsync, in microseconds.
     pub sync_us: (u64, u64),
-    /// The network when nothing is broken.
-    pub weather: Weather,
-    /// What clients do.
+    /// The network's delays and loss rates while no fault is active.
+    #[serde(rename = "weather")]
+    pub conditions: NetworkConditions,
+    /// The clients' workload.
     pub mix: Mix,
     /// The schedules that are created at the start.
     #[serde(default)]
@@ -64,33 +68,36 @@ pub struct Plan {
     #[serde(default)]
     pub application: Option<Application>,
     /// Set if the controllers are given work at the start.
-    #[serde(default)]
-    pub upkeep: Option<Upkeep>,
-    /// What goes wrong, by the time at which it begins.
+    #[serde(default, rename = "upkeep")]
+    pub scenario: Option<Scenario>,
+    /// The faults, sorted by start time.
     pub faults: Vec<Fault>,
 }
 
 impl Plan {
-    /// How long the part with faults is.
+    /// The duration of the fault phase.
     #[must_use]
     pub fn safety(&self) -> Duration {
         Duration::from_millis(self.safety_ms)
     }
 
-    /// How many nodes may come to those that found the cluster. An invitation whose answer is lost takes an id, too.
+    /// The number of node ids to allow for nodes that join later. An invitation whose response is lost also uses up an id.
     #[must_use]
     pub fn newcomers(&self) -> u64 {
-        let comes = |what: &What| {
-            let What::Operate(order) = what else {
+        let comes = |what: &FaultKind| {
+            let FaultKind::Operate(action) = what else {
                 return false;
             };
-            matches!(order, Order::Join | Order::Replace(_) | Order::Spoil(..))
+            matches!(
+                action,
+                OperatorAction::Join | OperatorAction::Replace(_) | OperatorAction::Spoil(..)
+            )
         };
         let coming = self.faults.iter().filter(|fault| comes(&fault.what));
         2 * coming.count() as u64
     }
 
-    /// How long the part without faults may take.
+    /// How long the cluster may take to converge after the faults end.
     #[must_use]
     pub fn liveness(&self) -> Duration {
         Duration::from_millis(self.liveness_ms)

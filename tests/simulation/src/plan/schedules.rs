@@ -1,15 +1,15 @@
-//! Worlds of schedules: no clients, and a leader that is killed, cut off or has its clock jump every few seconds.
+//! Plans that test scheduled tasks. They have no clients. Every few seconds the leader is killed, is cut off, or has its clock changed.
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-use super::{Fault, Plan, Target, What};
-use crate::world::network::Weather;
+use super::{Fault, FaultKind, Plan, Target};
+use crate::world::network::NetworkConditions;
 
 const STREAM: u64 = 0x7363_6865_6475_6c65;
-/// From the start of a run to the first occurrence. No fault is earlier, so that every schedule gets created.
+/// The time of the first occurrence. No fault starts earlier, so that every schedule gets created.
 pub const SCHEDULES_BEGIN_MS: u64 = 30_000;
 /// A `snapshot_every` that no run reaches.
 pub const NO_SNAPSHOTS: u64 = 1_000_000;
@@ -20,17 +20,17 @@ pub const WATCHED_BY_RULE: [&str; 3] = [
     "chronos-schedule/s4",
 ];
 
-/// Schedules that fire once a minute, spread evenly over it.
+/// A set of schedules that each fire once a minute, at evenly spread offsets.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Schedules {
-    /// How many.
+    /// The number of schedules.
     pub count: u64,
-    /// How often each fires.
+    /// The number of times that each schedule fires.
     pub minutes: u64,
 }
 
 impl Plan {
-    /// A world of this seed with only these schedules.
+    /// Generates a plan whose only workload is these schedules.
     #[must_use]
     pub fn of_schedules(seed: u64, schedules: Schedules) -> Self {
         let (mut rng, end_ms) = (
@@ -38,17 +38,17 @@ impl Plan {
             SCHEDULES_BEGIN_MS + schedules.minutes * 60_000,
         );
         let (mut faults, mut at_ms) = (Vec::new(), SCHEDULES_BEGIN_MS);
-        // One at a time: if a majority of the clocks is wrong, nothing can tell a jump from an outage.
+        // Faults never overlap: if a majority of the clocks is wrong, a clock jump is indistinguishable from an outage.
         while at_ms < end_ms {
             let jump_ms = *[-3_600_000, -70_000, -3_000, 3_000, 70_000, 3_600_000]
                 .choose(&mut rng)
-                .expect("it is not empty");
+                .expect("the list has items");
             let (what, for_ms) = match rng.random_range(0..8) {
-                0 | 1 => (What::Kill(Target::Leader), 3_000),
-                2 => (What::Power(Target::Leader), 3_000),
-                3 => (What::Deafen(Target::Leader), 3_000),
-                4 => (What::Blackout, 8_000),
-                _ => (What::ClockJump(Target::Leader, jump_ms), 15_000),
+                0 | 1 => (FaultKind::Kill(Target::Leader), 3_000),
+                2 => (FaultKind::Power(Target::Leader), 3_000),
+                3 => (FaultKind::Deafen(Target::Leader), 3_000),
+                4 => (FaultKind::Blackout, 8_000),
+                _ => (FaultKind::ClockJump(Target::Leader, jump_ms), 15_000),
             };
             let for_ms = rng.random_range(500..for_ms);
             faults.push(Fault {
@@ -68,7 +68,7 @@ impl Plan {
             },
             clients: 0,
             safety_ms: end_ms + 15_000,
-            weather: Weather::fair(),
+            conditions: NetworkConditions::fair(),
             faults,
             schedules,
             ..usual

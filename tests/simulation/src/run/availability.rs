@@ -12,37 +12,37 @@ use quorate_raft::is_quorum;
 use serde_json::json;
 use tokio::time::{Instant, interval};
 
-use super::breach;
+use super::client_api::ClientApi;
 use super::cluster::Cluster;
-use super::gate::Gate;
+use super::failure;
 use crate::api::{Api as _, Call, Outcome};
 use crate::world::Place;
 
 /// The longest time without a successful write, counted from the last change of the faults.
 const LIMIT: Duration = Duration::from_secs(10);
-/// The same on slow disks or links, where each election takes about two seconds and a faulty node may win the first.
+/// The limit on slow disks or links, where each election takes about two seconds and a faulty node may win the first election.
 const SLOW_LIMIT: Duration = Duration::from_secs(15);
 /// How often the faults are read.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// The age of the last success, and of the last attempt, at which another write is sent.
+/// A new write is sent when both the last success and the last attempt are this old.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A client that no fault cuts off.
 const CLIENT: u32 = u32::MAX - 2;
 
-/// What works at one moment.
+/// The nodes and links that are free of faults at one moment.
 #[derive(Default, PartialEq)]
 struct Health {
-    /// Nodes that run on a healthy disk, each with the number of its start and the voter sets that it knows.
+    /// The nodes that run on a healthy disk, each with its incarnation and the voter sets that it knows.
     nodes: BTreeMap<NodeId, (u32, Vec<BTreeSet<NodeId>>)>,
-    /// Ordered pairs of them whose link has no fault.
+    /// The directed links between those nodes that have no fault.
     links: BTreeSet<(NodeId, NodeId)>,
 }
 
 impl Health {
     fn of(cluster: &Cluster) -> Self {
         let network = cluster.network();
-        if network.weather() != cluster.plan().weather {
+        if network.conditions() != cluster.plan().conditions {
             return Self::default();
         }
         let views = cluster.nodes().into_iter().filter_map(|(id, node)| {
@@ -51,13 +51,13 @@ impl Health {
             is_member.then_some((id, view))
         });
         let views: Vec<_> = views.collect();
-        // The writes of a founder that has founded again must not hide an outage of its first cluster.
+        // A founding node may have bootstrapped a second cluster. Writes to that cluster must not hide an outage of the original cluster.
         let clusters = || views.iter().map(|(_, view)| &view.status.cluster_id);
         let largest = clusters().max_by_key(|id| clusters().filter(|other| other == id).count());
         let nodes: BTreeMap<_, _> = views
             .iter()
             .filter(|(_, view)| Some(&view.status.cluster_id) == largest)
-            .map(|(id, view)| (*id, (view.life, view.status.quorums.clone())))
+            .map(|(id, view)| (*id, (view.incarnation, view.status.quorums.clone())))
             .collect();
         let ids = || nodes.keys().copied();
         let links = ids()
@@ -67,7 +67,7 @@ impl Health {
         Self { nodes, links }
     }
 
-    /// The nodes that belong to a fully connected group which each of its members takes for a quorum.
+    /// The nodes in any fully connected group that all its members consider a quorum.
     fn majority(&self) -> BTreeSet<NodeId> {
         let mut groups = vec![BTreeSet::new()];
         for node in self.nodes.keys().copied() {
@@ -88,9 +88,9 @@ impl Health {
     }
 }
 
-/// Checks until it is dropped or the invariant breaks.
+/// Checks availability until the future is dropped or the invariant is violated.
 pub(super) async fn check(cluster: Cluster) {
-    let gate = Gate::new(cluster.clone());
+    let api = ClientApi::new(cluster.clone());
     let limit = if cluster.plan().has_slow_hardware() {
         SLOW_LIMIT
     } else {
@@ -122,32 +122,32 @@ pub(super) async fn check(cluster: Cluster) {
                 "at {:?}: nodes {nodes:?} are healthy and connected, and no write has succeeded for {limit:?}",
                 cluster.trace().now()
             );
-            return cluster.looking().tell(breach("I19 availability", &what));
+            return cluster.monitor().fail(failure("I19 availability", &what));
         }
         if since.max(sent).elapsed() >= WRITE_EVERY {
             sent = Instant::now();
-            writes.extend(majority.iter().map(|node| write(&gate, *node)));
+            writes.extend(majority.iter().map(|node| write(&api, *node)));
         }
     }
 }
 
-async fn write(gate: &Gate, node: NodeId) -> bool {
+async fn write(api: &ClientApi, node: NodeId) -> bool {
     let call = Call {
         client: CLIENT,
         node,
         service: "ssm",
         operation: "PutParameter",
         body: json!({"Name": "availability", "Type": "String", "Value": "1", "Overwrite": true}),
-        patience: WRITE_TIMEOUT,
+        time_limit: WRITE_TIMEOUT,
     };
-    matches!(gate.call(call).await, Outcome::Answered(answer) if answer.status == 200)
+    matches!(api.call(call).await, Outcome::Answered(answer) if answer.status == 200)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Of five voters, these run, and these pairs are linked in both directions.
+    /// Computes the majority among five voters, given the running nodes and their bidirectional links.
     fn majority(running: &[u64], pairs: &[(u64, u64)]) -> Vec<u64> {
         let voters = vec![(1..=5).map(NodeId).collect()];
         let nodes = running.iter().map(|id| (NodeId(*id), (1, voters.clone())));

@@ -2,8 +2,8 @@
 //!
 //! I21: at most one container runs with the volume.
 //! I33: a clone runs nothing, and its original keeps the instance.
-//! I34: no needless stop. A clone costs no task, a task that the cluster knows as ended by itself does not run, and a machine that reboots without a
-//! leader runs exactly the service tasks that it ran before.
+//! I34: no task stops needlessly. A clone causes no task to stop, and a task that the cluster has recorded as exited does not
+//! run. A machine that reboots without a leader runs exactly the service tasks that it ran before.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::cluster::Cluster;
 use super::hosts::Host;
 use super::restores::leaders_backup;
-use super::{Breach, breach, moves};
+use super::{Failure, failure, moves};
 use crate::workload::{DATABASE, VOLUME};
 use crate::world::Place;
 use crate::world::machine::DiskImage;
@@ -31,15 +31,15 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Longer than an agent waits for a leader after a boot.
 const BOOTING: Duration = Duration::from_secs(18);
 
-/// Acts and checks until the run ends.
+/// Injects clones, rollbacks and reboots, and checks the invariants until the run ends.
 pub(super) async fn run(cluster: Cluster) {
     // The other invariants assume that no disk goes back in time.
-    cluster.looking().note_rewind();
-    let Err(breach) = tokio::try_join!(keep_checking(&cluster), act(&cluster));
-    cluster.looking().tell(breach);
+    cluster.monitor().note_rewind();
+    let Err(failure) = tokio::try_join!(keep_checking(&cluster), act(&cluster));
+    cluster.monitor().fail(failure);
 }
 
-async fn keep_checking(cluster: &Cluster) -> Result<Infallible, Breach> {
+async fn keep_checking(cluster: &Cluster) -> Result<Infallible, Failure> {
     loop {
         sleep(CHECK_EVERY).await;
         check(cluster)?;
@@ -55,7 +55,7 @@ fn running(host: &Host) -> BTreeSet<(String, String)> {
         .collect()
 }
 
-fn check(cluster: &Cluster) -> Result<(), Breach> {
+fn check(cluster: &Cluster) -> Result<(), Failure> {
     let state = cluster
         .nodes()
         .into_values()
@@ -65,7 +65,7 @@ fn check(cluster: &Cluster) -> Result<(), Breach> {
         for (name, task) in running(&host) {
             let what = || format!("h{} runs {name} of task {task}", host.number());
             if host.number() >= FIRST_CLONE {
-                return Err(breach(IDENTITY, &format!("the clone {}", what())));
+                return Err(failure(IDENTITY, &format!("the clone {}", what())));
             }
             let code = state
                 .as_ref()
@@ -74,7 +74,7 @@ fn check(cluster: &Cluster) -> Result<(), Breach> {
                 code,
                 Some(StopCode::EssentialContainerExited | StopCode::TerminationNotice)
             ) {
-                return Err(breach(
+                return Err(failure(
                     STOPS,
                     &format!("{}, which the cluster has stopped with {code:?}", what()),
                 ));
@@ -83,12 +83,12 @@ fn check(cluster: &Cluster) -> Result<(), Breach> {
         }
     }
     if writers.len() > 1 {
-        return Err(breach(WRITERS, &writers.join(", and ")));
+        return Err(failure(WRITERS, &writers.join(", and ")));
     }
     Ok(())
 }
 
-async fn act(cluster: &Cluster) -> Result<(), Breach> {
+async fn act(cluster: &Cluster) -> Result<(), Failure> {
     let mut rng = SmallRng::seed_from_u64(cluster.plan().seed.rotate_left(17));
     let originals = cluster.hosts();
     let mut images = Vec::new();
@@ -127,7 +127,7 @@ async fn act(cluster: &Cluster) -> Result<(), Breach> {
             _ => reboot_without_leader(cluster, host).await?,
         }
         if let Some(loser) = originals.iter().find(|it| it.is_duplicate()) {
-            return Err(breach(
+            return Err(failure(
                 IDENTITY,
                 &format!("the original h{} was refused", loser.number()),
             ));
@@ -136,13 +136,13 @@ async fn act(cluster: &Cluster) -> Result<(), Breach> {
     Ok(())
 }
 
-/// The clone stays on for the rest of the run.
+/// Boots a clone from `image`, and checks that it is rejected without harming the original. The clone stays up for the rest of the run.
 async fn boot_clone(
     cluster: &Cluster,
     original: &Host,
     number: u32,
     image: DiskImage,
-) -> Result<(), Breach> {
+) -> Result<(), Failure> {
     cluster.trace().note(format_args!(
         "h{number} is a clone of h{}",
         original.number()
@@ -161,7 +161,7 @@ async fn boot_clone(
     cluster.add_host(clone.clone());
     sleep(BOOTING).await;
     if !clone.is_duplicate() {
-        return Err(breach(
+        return Err(failure(
             IDENTITY,
             &format!("the clone h{number} was not refused"),
         ));
@@ -171,7 +171,7 @@ async fn boot_clone(
     else {
         return Ok(());
     };
-    // Deployments and moves go on meanwhile.
+    // Deployments and moves continue meanwhile, so some tasks stop for valid reasons.
     for (_, task) in before.difference(&running(original)) {
         let known = task.parse().ok().and_then(|id| now.state().task(&id));
         if let Some(known) = known.filter(|it| {
@@ -179,7 +179,7 @@ async fn boot_clone(
                 .is_none_or(|code| code == StopCode::InfrastructureHealth)
                 && it.lost_at.is_none()
         }) {
-            return Err(breach(
+            return Err(failure(
                 STOPS,
                 &format!(
                     "task {task} has stopped beside the clone h{number}: {:?}",
@@ -191,28 +191,30 @@ async fn boot_clone(
     Ok(())
 }
 
-async fn reboot_without_leader(cluster: &Cluster, host: &Host) -> Result<(), Breach> {
+async fn reboot_without_leader(cluster: &Cluster, host: &Host) -> Result<(), Failure> {
     cluster
         .trace()
         .note(format_args!("h{} reboots without a leader", host.number()));
     let here = Place::Host(host.number());
-    let ways = Vec::from_iter(
+    let links = Vec::from_iter(
         (1..=cluster.plan().nodes)
             .map(Place::Node)
             .flat_map(|node| [(here, node), (node, here)]),
     );
-    ways.iter()
+    links
+        .iter()
         .for_each(|(from, to)| cluster.network().cut(*from, *to));
-    // The starts and stops that are under way end.
+    // Let the starts and stops in progress finish.
     sleep(Duration::from_secs(6)).await;
     let before = running(host);
     host.kill(Duration::from_secs(1));
     host.machine().lose_power();
     sleep(BOOTING).await;
     let after = running(host);
-    ways.iter()
-        .for_each(|(from, to)| cluster.network().mend(*from, *to));
-    // A database task that a restored cluster does not know has no assignment, and one whose copy a move has fenced must not start.
+    links
+        .iter()
+        .for_each(|(from, to)| cluster.network().heal(*from, *to));
+    // The database may stay down in two cases: a restored cluster has no assignment for its task, or a move has fenced its copy.
     let is_excused = |it: &(String, String)| {
         it.0 == DATABASE
             && (host.has_seen_a_recovery() || host.machine().is_fenced())
@@ -220,7 +222,7 @@ async fn reboot_without_leader(cluster: &Cluster, host: &Host) -> Result<(), Bre
     };
     match before.symmetric_difference(&after).all(is_excused) {
         true => Ok(()),
-        false => Err(breach(
+        false => Err(failure(
             STOPS,
             &format!(
                 "h{} ran {before:?} before its reboot, and runs {after:?}",

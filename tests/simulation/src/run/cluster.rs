@@ -1,4 +1,4 @@
-//! The world of one run with what lives in it: nodes with their disks and clocks, machines with their agents, and the network between.
+//! Owns the parts of one run: the nodes, the hosts, the network between them, and the invariant monitor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use quorate_server::config::Token;
 use tokio_util::sync::CancellationToken;
 
 use super::hosts::Host;
-use super::looking::Looking;
+use super::monitor::Monitor;
 use super::nemesis;
 use super::nodes::Node;
-use super::outside::Provided;
-use crate::moment::{HostView, Moment, Phase};
+use super::outside::ExternalState;
+use crate::invariants::Settings;
+use crate::moment::{HostView, Phase, WorldView};
 use crate::plan::{Plan, Target};
-use crate::promises::Settings;
 use crate::trace::{Event, Trace};
 use crate::world::Place;
-use crate::world::network::{Network, Weather};
+use crate::world::network::{Network, NetworkConditions};
 
-/// All of it. Clones are the same.
+/// A shared handle to the simulated cluster.
 #[derive(Clone)]
 pub(super) struct Cluster {
     shared: Arc<Shared>,
@@ -36,16 +36,16 @@ struct Shared {
     trace: Trace,
     network: Network,
     history: History,
-    /// The nodes of the plan, then those that took the place of others.
+    /// The plan's initial nodes, and the nodes that joined later.
     nodes: Mutex<BTreeMap<NodeId, Node>>,
-    /// The machines of the plan, then those of clones, which come and go.
+    /// The plan's initial hosts, followed by clones and other hosts that were added later.
     hosts: Mutex<Vec<Host>>,
-    provided: Provided,
-    looking: Looking,
+    external: ExternalState,
+    monitor: Monitor,
     /// Faults end when this is cancelled.
     faults_over: CancellationToken,
     calls: AtomicU64,
-    /// Entries that were applied before all nodes but one were lost: the log begins elsewhere after that.
+    /// The number of entries applied before a disaster recovery, after which the log starts at a different index.
     applied_before: AtomicU64,
 }
 
@@ -53,7 +53,7 @@ impl Cluster {
     pub(super) fn new(plan: Plan, trace: Trace) -> Self {
         let network = Network::new(
             plan.seed ^ 0x6e65_7477_6f72_6b00,
-            plan.weather.clone(),
+            plan.conditions.clone(),
             trace.clone(),
         );
         let history = History::default();
@@ -69,14 +69,14 @@ impl Cluster {
             lost_after: Duration::from_millis(plan.lost_after_ms),
             has_snapshots: plan.snapshot_every != crate::plan::NO_SNAPSHOTS,
             occurrences: plan.schedules.count * plan.schedules.minutes,
-            upkeep: plan.upkeep,
+            scenario: plan.scenario,
             has_only_outages: plan.application == Some(crate::plan::Application::Outages),
         };
         let shared = Shared {
             nodes: Mutex::new(nodes.collect()),
             hosts: Mutex::default(),
-            provided: Provided::default(),
-            looking: Looking::new(history.clone(), &settings, trace.clone()),
+            external: ExternalState::default(),
+            monitor: Monitor::new(history.clone(), &settings, trace.clone()),
             faults_over: CancellationToken::new(),
             calls: AtomicU64::new(0),
             applied_before: AtomicU64::new(0),
@@ -92,12 +92,12 @@ impl Cluster {
 
     pub(super) fn start_nodes(&self) {
         for node in self.nodes().into_values() {
-            tokio::spawn(node.keep(self.clone()));
+            tokio::spawn(node.supervise(self.clone()));
         }
-        tokio::spawn(self.clone().look_often());
+        tokio::spawn(self.clone().check_periodically());
     }
 
-    /// A new node comes with a token, and is kept alive from now on.
+    /// Adds a node that joins with `token`, and starts its supervisor.
     pub(super) fn add_node(&self, token: Token) {
         let Shared {
             plan,
@@ -107,9 +107,9 @@ impl Cluster {
         } = &*self.shared;
         let id = NodeId(token.node);
         let node = Node::new(plan, id, vec![member(id)], Some(token), network, trace);
-        node.install(self.newest_program());
+        node.install(self.newest_version());
         self.shared.nodes.lock().insert(id, node.clone());
-        tokio::spawn(node.keep(self.clone()));
+        tokio::spawn(node.supervise(self.clone()));
     }
 
     pub(super) fn start_hosts(&self) {
@@ -125,32 +125,34 @@ impl Cluster {
         }
     }
 
-    /// A machine is added, and its agent is kept alive from now on.
+    /// Adds a host and starts its agent's supervisor.
     pub(super) fn add_host(&self, host: Host) {
         self.shared.hosts.lock().push(host.clone());
-        tokio::spawn(host.keep());
+        tokio::spawn(host.supervise());
     }
 
     pub(super) fn start_faults(&self) {
         for fault in &self.shared.plan.faults {
-            tokio::spawn(nemesis::inflict(self.clone(), fault.clone()));
+            tokio::spawn(nemesis::inject(self.clone(), fault.clone()));
         }
     }
 
-    /// All faults end, everything that is down comes up, and the network is a good one from now on.
+    /// Ends all faults, restarts everything that is down, and makes the network reliable.
     pub(super) async fn end_faults(&self) {
         self.shared.faults_over.cancel();
-        // Every fault has a task of its own that takes it back when it sees this.
+        // Let each fault's task see the cancellation and undo its fault.
         tokio::task::yield_now().await;
-        self.shared.network.set_weather(Weather::fair());
+        self.shared
+            .network
+            .set_conditions(NetworkConditions::fair());
         for node in self.nodes().values() {
             node.recover();
         }
         for host in self.hosts() {
             host.recover();
         }
-        self.shared.looking.set_phase(Phase::Liveness);
-        self.shared.trace.tell(Event::FaultsOver);
+        self.shared.monitor.set_phase(Phase::Liveness);
+        self.shared.trace.record(Event::FaultsOver);
     }
 
     pub(super) fn trace(&self) -> &Trace {
@@ -169,29 +171,29 @@ impl Cluster {
         &self.shared.history
     }
 
-    pub(super) fn provided(&self) -> &Provided {
-        &self.shared.provided
+    pub(super) fn external(&self) -> &ExternalState {
+        &self.shared.external
     }
 
-    pub(super) fn looking(&self) -> &Looking {
-        &self.shared.looking
+    pub(super) fn monitor(&self) -> &Monitor {
+        &self.shared.monitor
     }
 
     pub(super) fn faults_over(&self) -> &CancellationToken {
         &self.shared.faults_over
     }
 
-    /// The nodes that have not left for good.
+    /// The nodes that have not left permanently.
     pub(super) fn nodes(&self) -> BTreeMap<NodeId, Node> {
         let nodes = self.shared.nodes.lock();
         let there = nodes.iter().filter(|(_, node)| !node.is_gone());
         there.map(|(id, node)| (*id, node.clone())).collect()
     }
 
-    /// What the newest program on any node knows.
-    pub(super) fn newest_program(&self) -> StateVersion {
-        let programs = self.nodes().into_values().map(|node| node.program());
-        programs.max().unwrap_or_default()
+    /// The highest state version that any node's installed release supports.
+    pub(super) fn newest_version(&self) -> StateVersion {
+        let versions = self.nodes().into_values().map(|node| node.version());
+        versions.max().unwrap_or_default()
     }
 
     pub(super) fn hosts(&self) -> Vec<Host> {
@@ -203,7 +205,7 @@ impl Cluster {
         hosts.iter().find(|host| host.number() == number).cloned()
     }
 
-    /// Where a fault hits.
+    /// Resolves the target of a fault.
     pub(super) fn place(&self, target: Target) -> Place {
         match target {
             Target::Leader => Place::Node(self.leader().0),
@@ -213,7 +215,7 @@ impl Cluster {
         }
     }
 
-    /// Every place in the world.
+    /// All nodes, hosts and clients.
     pub(super) fn places(&self) -> Vec<Place> {
         let nodes = self.nodes();
         let nodes = nodes.keys().map(|node| Place::Node(node.0));
@@ -223,7 +225,7 @@ impl Cluster {
         nodes.chain(hosts).chain(clients).collect()
     }
 
-    /// Whoever leads in the newest term, or the first node.
+    /// The leader with the highest term, or node 1 if there is no leader.
     fn leader(&self) -> NodeId {
         let nodes = self.nodes();
         let leading = nodes.iter().filter_map(|(id, node)| {
@@ -233,12 +235,12 @@ impl Cluster {
         leading.max().map_or(NodeId(1), |(_, id)| id)
     }
 
-    /// The world now.
-    pub(super) fn moment(&self) -> Moment {
+    /// Takes a snapshot of all nodes and hosts.
+    pub(super) fn moment(&self) -> WorldView {
         let nodes = self.shared.nodes.lock();
-        Moment {
+        WorldView {
             at: self.shared.trace.now(),
-            phase: self.shared.looking.phase(),
+            phase: self.shared.monitor.phase(),
             nodes: nodes
                 .iter()
                 .filter_map(|(id, node)| Some((*id, node.view()?)))
@@ -253,33 +255,33 @@ impl Cluster {
         }
     }
 
-    /// Shows the promises the world as it is now.
-    pub(super) fn look(&self) {
-        self.shared.looking.look(&self.moment());
+    /// Checks the invariants against the current state of the world.
+    pub(super) fn check(&self) {
+        self.shared.monitor.check(&self.moment());
     }
 
-    /// Whether everything has come to rest, and what is missing if not.
-    pub(super) fn is_at_rest(&self) -> Result<(), String> {
+    /// Checks whether the cluster has converged. The error describes what has not.
+    pub(super) fn check_converged(&self) -> Result<(), String> {
         let nodes = self.nodes();
         if let Some((node, _)) = nodes.iter().find(|(_, node)| node.view().is_none()) {
             return Err(format!("n{node} does not run"));
         }
-        let programs = nodes.values().map(Node::program);
-        let knows = programs.min().unwrap_or_default();
+        let versions = nodes.values().map(Node::version);
+        let knows = versions.min().unwrap_or_default();
         let behind = |node: &Node| node.view().is_some_and(|view| view.state.version() < knows);
         if let Some((node, _)) = nodes.iter().find(|(_, node)| behind(node)) {
             return Err(format!(
-                "n{node}: the state's version is below {knows}, which all know"
+                "n{node}: the state's version is below {knows}, which all nodes support"
             ));
         }
-        self.shared.looking.is_settled(&self.moment())
+        self.shared.monitor.check_converged(&self.moment())
     }
 
-    async fn look_often(self) {
-        let mut ticks = tokio::time::interval(super::looking::EVERY);
+    async fn check_periodically(self) {
+        let mut ticks = tokio::time::interval(super::monitor::EVERY);
         loop {
             ticks.tick().await;
-            self.look();
+            self.check();
         }
     }
 
@@ -291,8 +293,8 @@ impl Cluster {
         self.shared.calls.load(Ordering::Relaxed)
     }
 
-    /// All nodes but one are lost: the entries up to `last` count, and what is applied from now on does not.
-    pub(super) fn count_lost(&self, last: u64) {
+    /// Fixes the reported number of applied entries at `last`, after a disaster recovery.
+    pub(super) fn freeze_applied_count(&self, last: u64) {
         self.shared.applied_before.store(last, Ordering::Relaxed);
     }
 
@@ -310,7 +312,7 @@ impl Cluster {
     }
 }
 
-/// Where a node is.
+/// The simulated addresses of a node.
 fn member(node: NodeId) -> Member {
     Member {
         node,

@@ -1,4 +1,4 @@
-//! Keeps the agent of one machine alive: starts it with the identity that it stored, notices its end, and starts it again.
+//! Supervises the agent of one host: starts it with its stored identity, and restarts it whenever it exits or is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,21 +20,21 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
 use crate::moment::HostView;
-use crate::plan::{Plan, Upkeep};
+use crate::plan::{Plan, Scenario};
 use crate::trace::{Event, Trace};
-use crate::workload::upkeep::HOOK;
+use crate::workload::controllers::HOOK;
 use crate::world::clocks::WallClock;
 use crate::world::machine::{AgentFiles, Engine, Machine};
 use crate::world::network::Network;
-use crate::world::{Life, Place};
+use crate::world::{Incarnation, Place};
 
-/// How long it takes until an agent that ended by itself is started again, by whatever supervises it.
-const SUPERVISED: Duration = Duration::from_secs(2);
-/// What a machine has to give.
+/// The delay before an agent that exited is restarted.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+/// The CPU capacity of each host.
 const CPU_UNITS: i64 = 4096;
 const MEMORY_MIB: i64 = 8192;
 
-/// One machine with its agent, whether that runs or not. Clones are the same machine.
+/// A shared handle to one machine and its agent, which may be down.
 #[derive(Clone)]
 pub(crate) struct Host {
     shared: Arc<Shared>,
@@ -45,28 +45,28 @@ struct Shared {
     clone_of: Option<u32>,
     machine: Machine,
     store: AgentFiles,
-    /// Only a machine that joined with a token has one.
+    /// The agent's key. Set only if the machine joined with a token.
     key: std::sync::OnceLock<AgentKey>,
     nodes: Vec<String>,
     cleanup_wait: Duration,
     network: Network,
     trace: Trace,
-    now: Mutex<Now>,
+    now: Mutex<SupervisorState>,
     recovered: CancellationToken,
-    /// The machine is no more.
+    /// Cancelled when the machine is destroyed.
     gone: CancellationToken,
 }
 
 #[derive(Default)]
-struct Now {
-    lives: u32,
-    life: Option<Life>,
-    /// How long the machine stays without an agent when the present one is killed.
+struct SupervisorState {
+    incarnations: u32,
+    incarnation: Option<Incarnation>,
+    /// The delay between the end of the current incarnation and the next start.
     down: Duration,
 }
 
 impl Host {
-    /// A machine without containers; its agent has the identity of `clone_of`, or none yet.
+    /// Creates a host without containers. Its agent gets the identity of `clone_of`, if given.
     pub(super) fn new(
         plan: &Plan,
         number: u32,
@@ -77,8 +77,8 @@ impl Host {
         let clock = WallClock::new(0);
         let seed = plan.seed.rotate_left(24) ^ u64::from(number);
         let machine = Machine::new(number, seed, clock, trace.clone());
-        // Outside the worlds of clones, a copy stands for an agent of an older release, whose newest session wins.
-        let is_older = number == 3 || clone_of.is_some() && plan.upkeep != Some(Upkeep::Clones);
+        // Outside the `Clones` scenario, a clone simulates an agent of an older release, for which the newest session wins.
+        let is_older = number == 3 || clone_of.is_some() && plan.scenario != Some(Scenario::Clones);
         let store = AgentFiles {
             machine: machine.clone(),
             is_older,
@@ -119,7 +119,7 @@ impl Host {
         &self.shared.machine
     }
 
-    /// Whether its agent has stored that a cluster was replaced.
+    /// Whether the agent has recorded that a recovered cluster superseded its previous cluster.
     pub(super) fn has_seen_a_recovery(&self) -> bool {
         self.has_stored("superseded")
     }
@@ -135,16 +135,16 @@ impl Host {
             .is_ok_and(|record| record.get(member).is_some())
     }
 
-    /// Its agent is killed; another starts after `down`.
+    /// Kills the agent. It restarts after `down`.
     pub(super) fn kill(&self, down: Duration) {
         let mut now = self.shared.now.lock();
         now.down = down;
-        if let Some(life) = &now.life {
-            life.end();
+        if let Some(incarnation) = &now.incarnation {
+            incarnation.end();
         }
     }
 
-    /// Nothing is wrong with it any more, and its agent is started at once if it is down.
+    /// Clears the host's faults and restarts its agent promptly if it is down. A cloned host is destroyed instead.
     pub(super) fn recover(&self) {
         self.shared.machine.set_slower(Duration::ZERO);
         self.shared.machine.set_refusing(false);
@@ -155,7 +155,7 @@ impl Host {
         }
     }
 
-    /// The machine is destroyed, with its agent and all that runs there.
+    /// Destroys the machine, with its agent and containers.
     pub(super) fn remove(&self) {
         self.shared.gone.cancel();
         self.kill(Duration::ZERO);
@@ -166,65 +166,65 @@ impl Host {
         HostView {
             number: self.shared.number,
             clone_of: self.shared.clone_of,
-            has_agent: self.shared.now.lock().life.is_some(),
+            has_agent: self.shared.now.lock().incarnation.is_some(),
             containers: self.shared.machine.view(),
             dns: self.shared.machine.dns_answers(),
             routes: self.shared.machine.routes(),
         }
     }
 
-    /// Keeps the agent alive until the run ends or the machine is no more.
-    pub(super) async fn keep(self) {
+    /// Runs and restarts the agent until the run ends or the machine is destroyed.
+    pub(super) async fn supervise(self) {
         while !self.shared.gone.is_cancelled() {
-            let life = self.begin();
-            let (host, number) = (self.shared.number, life.number);
+            let incarnation = self.begin();
+            let (host, number) = (self.shared.number, incarnation.number);
             let why = tokio::select! {
                 biased;
-                () = life.over() => "killed".to_owned(),
-                ended = self.agent(&life) => match ended {
+                () = incarnation.over() => "killed".to_owned(),
+                ended = self.agent(&incarnation) => match ended {
                     Ok(()) => "asked to".to_owned(),
                     Err(error) => error.to_string(),
                 },
             };
-            life.end();
-            self.shared.trace.tell(Event::AgentEnded {
+            incarnation.end();
+            self.shared.trace.record(Event::AgentEnded {
                 host,
-                life: number,
+                incarnation: number,
                 why,
             });
             let down = self.end();
             tokio::select! {
-                () = self.shared.recovered.cancelled() => sleep(SUPERVISED / 10).await,
+                () = self.shared.recovered.cancelled() => sleep(RESTART_DELAY / 10).await,
                 () = sleep(down) => {}
             }
         }
     }
 
-    fn begin(&self) -> Life {
+    fn begin(&self) -> Incarnation {
         let mut now = self.shared.now.lock();
-        now.lives += 1;
-        now.down = SUPERVISED;
-        let life = Life::begin(Place::Host(self.shared.number), now.lives);
-        now.life = Some(life.clone());
-        let (host, life_number) = (self.shared.number, now.lives);
-        self.shared.trace.tell(Event::AgentStarted {
+        now.incarnations += 1;
+        now.down = RESTART_DELAY;
+        let incarnation = Incarnation::begin(Place::Host(self.shared.number), now.incarnations);
+        now.incarnation = Some(incarnation.clone());
+        let (host, number) = (self.shared.number, now.incarnations);
+        self.shared.trace.record(Event::AgentStarted {
             host,
-            life: life_number,
+            incarnation: number,
         });
-        life
+        incarnation
     }
 
     fn end(&self) -> Duration {
         let mut now = self.shared.now.lock();
-        now.life = None;
+        now.incarnation = None;
         now.down
     }
 
-    async fn agent(&self, life: &Life) -> Result<(), AgentError> {
+    async fn agent(&self, incarnation: &Incarnation) -> Result<(), AgentError> {
         let shared = &self.shared;
         let (network, from, key) = (
             shared.network.clone(),
-            life.clone(),
+            incarnation.clone(),
             shared.key.get().cloned(),
         );
         let connect = Connect::new(move |address| {
@@ -264,7 +264,7 @@ impl Host {
         .await
     }
 
-    /// A hook succeeds, and takes longer on each further machine.
+    /// Simulates hooks that always succeed, and that take longer on hosts with higher numbers.
     fn hooks(&self) -> HookRunner {
         let (started, takes) = (
             Mutex::new(BTreeMap::new()),
@@ -282,7 +282,7 @@ impl Host {
         })
     }
 
-    /// What the agent would measure on a real machine.
+    /// The resources and attributes that the agent would detect on a real machine.
     fn measured(&self) -> quorate_agent::Host {
         let attributes = [
             ("ecs.os-type", "linux"),
@@ -308,7 +308,7 @@ impl Host {
             .machine
             .dns_answers()
             .map(|_| (PROXY_CAPABILITY.to_owned(), String::new()));
-        // The fourth machine stands for an agent of an older release.
+        // Host 3 simulates an agent of an older release.
         let newer = [
             CONFIRMATION_CAPABILITY,
             COPIES_CAPABILITY,

@@ -21,12 +21,12 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 use tokio::time::sleep;
 
+use super::client_api::ClientApi;
 use super::cluster::Cluster;
-use super::gate::Gate;
 use super::nodes::registry::{TIMING, has_blob};
-use super::{Breach, breach};
+use super::{Failure, failure};
+use crate::workload::controllers::REPOSITORIES;
 use crate::workload::setup::call;
-use crate::workload::upkeep::REPOSITORIES;
 
 const LAYERS: u32 = 16;
 const TAGS: u32 = 3;
@@ -42,7 +42,7 @@ struct Image {
 
 type Acknowledged = BTreeMap<(&'static str, String), Image>;
 
-/// The body of a successful response.
+/// Sends a request to the registry. Returns the response body if the request succeeded.
 async fn request(registry: &Registry, method: &str, path: String, body: Bytes) -> Option<Vec<u8>> {
     let caller = Caller {
         context: CallContext::internal(),
@@ -68,7 +68,7 @@ async fn request(registry: &Registry, method: &str, path: String, body: Bytes) -
 }
 
 impl Image {
-    /// No two have the same manifest, so a late deletion cannot hit a newer one.
+    /// Generates an image with a unique manifest, so that a delayed deletion cannot affect a newer image.
     fn draw(rng: &mut SmallRng, repository: &'static str, tag: &str) -> Self {
         let layer = Bytes::from(format!("layer {}", rng.random_range(0..LAYERS)));
         let manifest = json!({"schemaVersion": 2, "config": {"digest": sha256(&layer), "size": layer.len()}, "annotations": {"build": rng.random::<u64>().to_string()}});
@@ -131,9 +131,9 @@ impl Image {
         manifest.as_deref() == Some(&self.manifest) && layer.as_deref() == Some(&self.layer)
     }
 
-    fn ensure(&self, holds: bool, otherwise: &str) -> Result<(), Breach> {
+    fn ensure(&self, holds: bool, otherwise: &str) -> Result<(), Failure> {
         holds.then_some(()).ok_or_else(|| {
-            breach(
+            failure(
                 "I28 images",
                 &format!("{}:{} {otherwise}", self.repository, self.tag),
             )
@@ -147,8 +147,8 @@ struct World {
     first_deleted: Mutex<Option<Image>>,
 }
 
-/// Ends some time after the faults do.
-pub(super) async fn run(cluster: Cluster) -> Result<(), Breach> {
+/// Runs the image workload and its checks. Returns some time after the faults have ended.
+pub(super) async fn run(cluster: Cluster) -> Result<(), Failure> {
     let world = World {
         cluster,
         acknowledged: Mutex::default(),
@@ -169,11 +169,11 @@ pub(super) async fn run(cluster: Cluster) -> Result<(), Breach> {
         world.acknowledged.lock().clone(),
         world.first_deleted.lock().clone(),
     );
-    let deleted = deleted.ok_or_else(|| breach("I28 images", "no image was ever deleted"))?;
+    let deleted = deleted.ok_or_else(|| failure("I28 images", "no image was ever deleted"))?;
     for node in world.cluster.nodes().values() {
         let (_, registry) = node
             .registry()
-            .ok_or_else(|| breach("I28 images", "a node is down"))?;
+            .ok_or_else(|| failure("I28 images", "a node is down"))?;
         for image in images.values() {
             image.ensure(image.can_be_pulled(&registry).await, "cannot be pulled")?;
         }
@@ -187,17 +187,17 @@ pub(super) async fn run(cluster: Cluster) -> Result<(), Breach> {
 }
 
 impl World {
-    /// At a random node, for as long as that lives.
+    /// Runs `work` on a random node's registry after a random delay. Returns `None` if the node is down or dies meanwhile.
     async fn at_any<T, F: Future<Output = Option<T>>>(
         &self,
         rng: &mut SmallRng,
         work: impl FnOnce(Arc<Registry>) -> F,
     ) -> Option<T> {
         sleep(Duration::from_millis(rng.random_range(10..2_000))).await;
-        let (life, registry) = self.cluster.nodes().values().choose(rng)?.registry()?;
+        let (incarnation, registry) = self.cluster.nodes().values().choose(rng)?.registry()?;
         tokio::select! {
             biased;
-            () = life.over() => None,
+            () = incarnation.over() => None,
             result = Box::pin(work(registry)) => result,
         }
     }
@@ -208,7 +208,7 @@ impl World {
             .is_some()
     }
 
-    fn acknowledge(&self, image: Image) -> Result<(), Breach> {
+    fn acknowledge(&self, image: Image) -> Result<(), Failure> {
         self.acknowledged
             .lock()
             .insert((image.repository, image.tag.clone()), image);
@@ -216,7 +216,7 @@ impl World {
     }
 
     /// Returns the image that the lifecycle policy has to expire.
-    async fn fill_expiring(&self) -> Result<Image, Breach> {
+    async fn fill_expiring(&self) -> Result<Image, Failure> {
         let mut rng = SmallRng::seed_from_u64(self.cluster.plan().seed);
         let [used, old, new] =
             ["used", "old", "new"].map(|tag| Image::draw(&mut rng, REPOSITORIES[0], tag));
@@ -226,7 +226,7 @@ impl World {
         self.acknowledge(used).map(|()| old)
     }
 
-    async fn client(&self, number: usize) -> Result<(), Breach> {
+    async fn client(&self, number: usize) -> Result<(), Failure> {
         let mut rng = SmallRng::seed_from_u64(self.cluster.plan().seed ^ (number as u64) << 60);
         while !self.cluster.faults_over().is_cancelled() {
             let key = (REPOSITORIES[number], rng.random_range(0..TAGS).to_string());
@@ -255,7 +255,7 @@ impl World {
 
     async fn collect(&self) {
         let _ = call(
-            &Gate::new(self.cluster.clone()),
+            &ClientApi::new(self.cluster.clone()),
             "quorate",
             "CollectLayers",
             json!({}),
@@ -263,7 +263,7 @@ impl World {
         .await;
     }
 
-    fn check_copies(&self, least: usize) -> Result<(), Breach> {
+    fn check_copies(&self, least: usize) -> Result<(), Failure> {
         let nodes = self.cluster.nodes();
         let has_enough = |bytes: &[u8]| {
             nodes
@@ -280,7 +280,7 @@ impl World {
         })
     }
 
-    async fn keep_checking(&self) -> Result<(), Breach> {
+    async fn keep_checking(&self) -> Result<(), Failure> {
         while !self.cluster.faults_over().is_cancelled() {
             self.check_copies(2)?;
             sleep(CHECK_EVERY).await;
@@ -288,8 +288,8 @@ impl World {
         Ok(())
     }
 
-    /// The leader's state halfway through, and the images of that moment.
-    async fn back_up(&self) -> Result<(Arc<State>, Acknowledged), Breach> {
+    /// Waits until the middle of the fault phase, and returns the leader's state and the images acknowledged at that time.
+    async fn back_up(&self) -> Result<(Arc<State>, Acknowledged), Failure> {
         sleep(self.cluster.plan().safety() / 2).await;
         loop {
             if let Some(leader) = self
@@ -305,12 +305,13 @@ impl World {
         }
     }
 
-    /// Newer files are kept at first. An old or a new image that is pushed again outlasts their removal.
+    /// Restores the backup. Checks that blobs newer than the backup are retained at first, and that images which are pushed again
+    /// survive the later cleanup.
     async fn restore(
         &self,
         (state, older): (Arc<State>, Acknowledged),
         newer: &Acknowledged,
-    ) -> Result<(), Breach> {
+    ) -> Result<(), Failure> {
         let node = self
             .cluster
             .nodes()
@@ -320,7 +321,7 @@ impl World {
         let (services, registry, disk) = node
             .restore(&state)
             .await
-            .map_err(|why| breach("I28 images", &format!("{why:#}")))?;
+            .map_err(|why| failure("I28 images", &format!("{why:#}")))?;
         sleep(TIMING.unknown_kept - 4 * TIMING.pass).await;
         for image in newer.values() {
             image.ensure(

@@ -1,4 +1,4 @@
-//! What the product logs goes into the trace, if the whole trace is wanted: it says why, where the trace says what.
+//! Copies the product's logs into the trace when a full trace is requested. The logs explain why the traced events happened.
 
 use std::io;
 
@@ -9,17 +9,17 @@ use tracing_subscriber::{EnvFilter, fmt};
 
 use crate::trace::Trace;
 
-/// Of openraft only what it warns of: the trace shows its messages.
-const WORTH_READING: &str = "debug,openraft=warn";
+/// The log filter. It keeps only warnings from openraft, because the trace already shows Raft's messages.
+const LOG_FILTER: &str = "debug,openraft=warn";
 
-/// What takes the product's logs; of whom they are, each line says itself.
+/// Builds a subscriber that writes to `trace`. All processes share it, since each log line names its source.
 pub(super) fn into_trace(trace: &Trace) -> Dispatch {
     let lines = fmt::layer()
         .without_time()
         .with_ansi(false)
         .with_writer(Lines(trace.clone()));
     let subscriber = tracing_subscriber::registry()
-        .with(EnvFilter::new(WORTH_READING))
+        .with(EnvFilter::new(LOG_FILTER))
         .with(lines);
     Dispatch::new(subscriber)
 }

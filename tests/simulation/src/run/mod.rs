@@ -1,16 +1,17 @@
-//! One run of a plan: builds the world, lets it go wrong for a while, then lets it come to rest, and judges all the time.
+//! Executes one plan: builds the world, injects faults, ends the faults, and waits for convergence. Invariants are checked throughout.
 //!
-//! `cluster` is the world with what lives in it, `nodes` and `hosts` keep nodes and agents alive, `nemesis` does the faults, `operator`
-//! has nodes come and go, `looking` shows every moment to the promises, `gate` is the clients' way in, `availability` checks that writes succeed.
+//! Start with `run_phases`. `cluster` owns the parts of the world, and `nodes` and `hosts` supervise the node and agent
+//! processes. `nemesis` injects faults, `operator` changes the membership, and `client_api` delivers client calls. `monitor` runs
+//! the invariants, and `availability` checks that writes succeed.
 
 mod availability;
+mod client_api;
 mod clones;
 mod cluster;
-mod gate;
 mod hosts;
 mod images;
 mod logs;
-mod looking;
+mod monitor;
 mod moves;
 mod nemesis;
 mod nodes;
@@ -29,70 +30,73 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::client_api::ClientApi;
 use self::cluster::Cluster;
-use self::gate::Gate;
 use crate::api::{Api, Call, Outcome};
 use crate::entropy;
-use crate::plan::{Application, Plan, Upkeep};
+use crate::plan::{Application, Plan, Scenario};
 use crate::trace::Trace;
 use crate::workload;
 
 pub use panics::listen_for_panics;
+#[doc(hidden)]
+pub use {Failure as Breach, RunOutput as Outcomes};
 
-/// The cluster has to serve its first call within this.
-const FOUNDING: Duration = Duration::from_secs(20);
-/// How often it is asked whether all has come to rest.
-const REST_CHECK: Duration = Duration::from_millis(100);
-/// How long a world without faults is watched at least: what has come to rest has to stay so.
-const CALM: Duration = Duration::from_secs(15);
-/// Clients end within this after they were told to: their last call's patience.
-const CLIENTS_END: Duration = Duration::from_secs(60);
+/// The cluster must serve its first call within this time.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The interval between convergence checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The minimum time to keep checking after the faults end, because a converged cluster must stay converged.
+const STABLE_FOR: Duration = Duration::from_secs(15);
+/// How long clients may take to stop. It allows their last call to time out.
+const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How a run went.
+/// The result and statistics of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Verdict {
     /// The plan's seed.
     pub seed: u64,
-    /// What was broken first, if anything.
-    pub broken: Option<Breach>,
-    /// Over everything that happened.
+    /// The first failure, or `None` if the run passed.
+    pub broken: Option<Failure>,
+    /// The hash of the full trace.
     pub hash: String,
-    /// How long the run was, for those who lived in it.
+    /// The simulated duration of the run.
     pub simulated_ms: u64,
-    /// How long it took to compute, in processor time.
+    /// The CPU time that the run used.
     pub cpu_ms: u64,
     /// Index of the last entry applied by any node.
     pub applied: u64,
-    /// Calls that clients made.
+    /// The number of client calls.
     pub calls: u64,
 }
 
-/// A promise that was not kept.
+/// The reason why a run failed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
-pub struct Breach {
-    /// Which.
-    pub promise: String,
-    /// How it was seen.
+pub struct Failure {
+    /// The name of the violated invariant or failed check.
+    #[serde(rename = "promise")]
+    pub invariant: String,
+    /// A description of the violation.
     pub what: String,
 }
 
 /// A verdict, and the trace that led to it.
 #[derive(Clone, Debug)]
-pub struct Outcomes {
-    /// How it went.
+pub struct RunOutput {
+    /// The result of the run.
     pub verdict: Verdict,
-    /// What happened: the last lines, or all.
+    /// The full trace if it was requested, and otherwise its last lines.
     pub lines: Vec<String>,
 }
 
-/// Runs a plan on a thread of its own, so that nothing of an earlier run is left: not even the keys of hash maps.
+/// Runs a plan on a new thread, so that no thread-local state carries over from an earlier run, not even the keys of hash maps.
 ///
 /// # Panics
-/// If the simulation itself does.
+/// Panics if the simulator itself panics.
 #[must_use]
-pub fn run(plan: Plan, keep_trace: bool) -> Outcomes {
+pub fn run(plan: Plan, keep_trace: bool) -> RunOutput {
     let running = std::thread::Builder::new()
         .name(format!("seed-{}", plan.seed))
         .stack_size(STACK_BYTES)
@@ -102,29 +106,32 @@ pub fn run(plan: Plan, keep_trace: bool) -> Outcomes {
                 .enable_time()
                 .start_paused(true)
                 .build()
-                .expect("a runtime without input and output needs nothing of the system");
-            runtime.block_on(play(plan, keep_trace))
+                .expect("a runtime without I/O needs no system resources");
+            runtime.block_on(execute(plan, keep_trace))
         });
     running
-        .expect("the system has a thread left")
+        .expect("the system can spawn a thread")
         .join()
-        .expect("what goes wrong in a run is caught in it")
+        .expect("panics in the product are caught inside the run")
 }
 
-/// Futures of programs that are not optimised are large.
+/// The stack size of a run's thread. Futures are large in unoptimized builds.
 const STACK_BYTES: usize = 64 << 20;
 
-async fn play(plan: Plan, keep_trace: bool) -> Outcomes {
+async fn execute(plan: Plan, keep_trace: bool) -> RunOutput {
     let began = Instant::now();
     let trace = Trace::begin(keep_trace);
     let _logging = keep_trace.then(|| tracing::dispatcher::set_default(&logs::into_trace(&trace)));
     let cluster = Cluster::new(plan.clone(), trace.clone());
-    let broken = match stages(&cluster, &plan).await {
-        Ok(()) => cluster.looking().breach(),
-        Err(breach) => Some(breach),
+    let broken = match run_phases(&cluster, &plan).await {
+        Ok(()) => cluster.monitor().failure(),
+        Err(failure) => Some(failure),
     };
-    if let Some(breach) = &broken {
-        trace.note(format_args!("BROKEN {}: {}", breach.promise, breach.what));
+    if let Some(failure) = &broken {
+        trace.note(format_args!(
+            "BROKEN {}: {}",
+            failure.invariant, failure.what
+        ));
     }
     let verdict = Verdict {
         seed: plan.seed,
@@ -135,46 +142,46 @@ async fn play(plan: Plan, keep_trace: bool) -> Outcomes {
         applied: cluster.applied(),
         calls: cluster.calls(),
     };
-    Outcomes {
+    RunOutput {
         verdict,
         lines: trace.lines(),
     }
 }
 
-/// The whole run; ends early with the first promise that breaks.
-async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
-    let gate = Arc::new(Gate::new(cluster.clone()));
+/// Runs the setup, the fault phase and the convergence phase. Returns early at the first failure.
+async fn run_phases(cluster: &Cluster, plan: &Plan) -> Result<(), Failure> {
+    let api = Arc::new(ClientApi::new(cluster.clone()));
     cluster.start_nodes();
-    founded(&gate).await?;
-    if plan.upkeep.is_some_and(Upkeep::has_moves) {
+    wait_for_bootstrap(&api).await?;
+    if plan.scenario.is_some_and(Scenario::has_moves) {
         moves::start(cluster)
             .await
-            .map_err(|why| breach("moves", &why))?;
+            .map_err(|why| failure("moves", &why))?;
     } else {
         cluster.start_hosts();
     }
     let stop = CancellationToken::new();
-    let mut clients = spawn_clients(cluster, plan, &gate, &stop);
+    let mut clients = spawn_clients(cluster, plan, &api, &stop);
     cluster.start_faults();
     let faults_over = cluster.faults_over().clone();
-    if matches!(plan.upkeep, Some(Upkeep::Restores | Upkeep::Clones)) {
-        start_upkeep(cluster, &gate).await?;
+    if matches!(plan.scenario, Some(Scenario::Restores | Scenario::Clones)) {
+        start_scenario(cluster, &api).await?;
         return restores::run(cluster).await;
     }
     tokio::spawn(faults_over.run_until_cancelled_owned(availability::check(cluster.clone())));
     let began = Instant::now();
-    workload::create_schedules(gate.as_ref(), plan.schedules)
+    workload::create_schedules(api.as_ref(), plan.schedules)
         .await
-        .map_err(|why| breach("schedules", &why))?;
-    start_application(cluster, &gate).await?;
-    start_upkeep(cluster, &gate).await?;
-    let notifications = (plan.upkeep == Some(Upkeep::Rolls))
+        .map_err(|why| failure("schedules", &why))?;
+    start_application(cluster, &api).await?;
+    start_scenario(cluster, &api).await?;
+    let notifications = (plan.scenario == Some(Scenario::Rolls))
         .then(|| tokio::spawn(notifications::run(cluster.clone())));
-    let images =
-        (plan.upkeep == Some(Upkeep::Images)).then(|| tokio::spawn(images::run(cluster.clone())));
+    let images = (plan.scenario == Some(Scenario::Images))
+        .then(|| tokio::spawn(images::run(cluster.clone())));
     cluster
-        .looking()
-        .unbroken_for(plan.safety().saturating_sub(began.elapsed()))
+        .monitor()
+        .wait_unless_failed(plan.safety().saturating_sub(began.elapsed()))
         .await?;
 
     cluster.end_faults().await;
@@ -182,34 +189,34 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
     for workload in images.into_iter().chain(notifications) {
         workload
             .await
-            .map_err(|panic| breach("workload", &panic.to_string()))??;
+            .map_err(|panic| failure("workload", &panic.to_string()))??;
     }
-    if plan.upkeep == Some(Upkeep::Moves) {
+    if plan.scenario == Some(Scenario::Moves) {
         moves::check(cluster).await?;
     }
-    let calm = Instant::now() + CALM;
+    let stable_until = Instant::now() + STABLE_FOR;
     stop.cancel();
     let ending = async { while clients.join_next().await.is_some() {} };
-    if timeout(CLIENTS_END, ending).await.is_err() {
-        return Err(breach("clients", "a client does not end"));
+    if timeout(CLIENT_STOP_TIMEOUT, ending).await.is_err() {
+        return Err(failure("clients", "a client did not stop in time"));
     }
-    rest(cluster, plan.liveness()).await?;
+    wait_for_convergence(cluster, plan.liveness()).await?;
     cluster
-        .looking()
-        .unbroken_for(calm.saturating_duration_since(Instant::now()))
+        .monitor()
+        .wait_unless_failed(stable_until.saturating_duration_since(Instant::now()))
         .await?;
-    rest(cluster, plan.liveness()).await?;
-    workload::last_look(gate.as_ref(), cluster.history()).await;
-    // A duty may have come due meanwhile, and one node be a moment behind another.
-    rest(cluster, plan.liveness()).await?;
-    cluster.looking().settle()
+    wait_for_convergence(cluster, plan.liveness()).await?;
+    workload::read_back_all(api.as_ref(), cluster.history()).await;
+    // A periodic job may have written meanwhile, so one node may briefly lag behind another.
+    wait_for_convergence(cluster, plan.liveness()).await?;
+    cluster.monitor().finish()
 }
 
 /// Spawns the plan's clients, which run until `stop`.
 fn spawn_clients(
     cluster: &Cluster,
     plan: &Plan,
-    gate: &Arc<Gate>,
+    api: &Arc<ClientApi>,
     stop: &CancellationToken,
 ) -> JoinSet<()> {
     let mut clients = JoinSet::new();
@@ -219,7 +226,7 @@ fn spawn_clients(
             number,
             plan.mix.clone(),
             seed,
-            Arc::clone(gate) as Arc<dyn Api>,
+            Arc::clone(api) as Arc<dyn Api>,
             cluster.history().clone(),
             cluster.trace().clone(),
             stop.clone(),
@@ -228,93 +235,96 @@ fn spawn_clients(
     clients
 }
 
-async fn start_application(cluster: &Cluster, gate: &Arc<Gate>) -> Result<(), Breach> {
+async fn start_application(cluster: &Cluster, api: &Arc<ClientApi>) -> Result<(), Failure> {
     let Some(application) = cluster.plan().application else {
         return Ok(());
     };
-    let created = workload::create_application(gate.as_ref(), cluster.plan().hosts).await;
-    created.map_err(|why| breach("application", &why))?;
+    let created = workload::create_application(api.as_ref(), cluster.plan().hosts).await;
+    created.map_err(|why| failure("application", &why))?;
     if application == Application::Volumes {
-        let (cluster, gate) = (cluster.clone(), Arc::clone(gate));
+        let (cluster, api) = (cluster.clone(), Arc::clone(api));
         tokio::spawn(
             cluster
                 .faults_over()
                 .clone()
                 .run_until_cancelled_owned(async move {
                     let records = (cluster.history(), cluster.trace());
-                    workload::move_volumes(gate.as_ref(), cluster.plan().seed, records).await;
+                    workload::move_volumes(api.as_ref(), cluster.plan().seed, records).await;
                 }),
         );
     }
     Ok(())
 }
 
-async fn start_upkeep(cluster: &Cluster, gate: &Arc<Gate>) -> Result<(), Breach> {
-    let Some(upkeep) = cluster.plan().upkeep else {
+async fn start_scenario(cluster: &Cluster, api: &Arc<ClientApi>) -> Result<(), Failure> {
+    let Some(scenario) = cluster.plan().scenario else {
         return Ok(());
     };
-    workload::upkeep::create_upkeep(gate.as_ref(), upkeep)
+    workload::controllers::create_scenario(api.as_ref(), scenario)
         .await
-        .map_err(|why| breach("upkeep", &why))?;
-    if upkeep == Upkeep::Rolls {
-        let (gate, faults_over) = (Arc::clone(gate), cluster.faults_over().clone());
+        .map_err(|why| failure("upkeep", &why))?;
+    if scenario == Scenario::Rolls {
+        let (api, faults_over) = (Arc::clone(api), cluster.faults_over().clone());
         tokio::spawn(faults_over.run_until_cancelled_owned(async move {
-            workload::upkeep::start_rolls(gate.as_ref()).await;
+            workload::controllers::start_rolls(api.as_ref()).await;
         }));
     }
     Ok(())
 }
 
-/// Waits until the cluster answers its first write, which makes the cluster that instances join.
-async fn founded(gate: &Gate) -> Result<(), Breach> {
-    let deadline = Instant::now() + FOUNDING;
+/// Waits for the first successful write, which creates the ECS cluster that instances register in.
+async fn wait_for_bootstrap(api: &ClientApi) -> Result<(), Failure> {
+    let deadline = Instant::now() + BOOTSTRAP_TIMEOUT;
     loop {
-        for node in gate.nodes() {
+        for node in api.nodes() {
             let call = Call {
                 client: 0,
                 node,
                 service: "ecs",
                 operation: "CreateCluster",
                 body: json!({"clusterName": "default"}),
-                patience: Duration::from_secs(2),
+                time_limit: Duration::from_secs(2),
             };
-            if let Outcome::Answered(answer) = gate.call(call).await
+            if let Outcome::Answered(answer) = api.call(call).await
                 && answer.status == 200
             {
                 return Ok(());
             }
         }
         if Instant::now() > deadline {
-            return Err(breach("founding", "no node answers the first call in time"));
+            return Err(failure(
+                "founding",
+                "no node answered the first call in time",
+            ));
         }
-        sleep(REST_CHECK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Waits until everything has come to rest, as the promises see it.
-async fn rest(cluster: &Cluster, patience: Duration) -> Result<(), Breach> {
-    let deadline = Instant::now() + patience;
+/// Waits for the cluster to converge, and fails if that takes too long.
+async fn wait_for_convergence(cluster: &Cluster, time_limit: Duration) -> Result<(), Failure> {
+    let deadline = Instant::now() + time_limit;
     loop {
         operator::stop_removed_nodes_without_peers(cluster);
-        cluster.looking().unbroken_for(REST_CHECK).await?;
-        match cluster.is_at_rest() {
+        cluster.monitor().wait_unless_failed(POLL_INTERVAL).await?;
+        match cluster.check_converged() {
             Ok(()) => return Ok(()),
             Err(missing) if Instant::now() > deadline => {
-                return Err(breach("convergence", &missing));
+                return Err(failure("convergence", &missing));
             }
             Err(_) => {}
         }
     }
 }
 
-fn breach(promise: &str, what: &str) -> Breach {
-    Breach {
-        promise: promise.to_owned(),
+fn failure(invariant: &str, what: &str) -> Failure {
+    Failure {
+        invariant: invariant.to_owned(),
         what: what.to_owned(),
     }
 }
 
-/// What this thread has cost so far.
+/// The CPU time that this thread has used.
 fn cpu_ms() -> u64 {
     let spent = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     let seconds = u64::try_from(spent.tv_sec).unwrap_or_default();

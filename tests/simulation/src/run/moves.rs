@@ -1,4 +1,6 @@
-//! I29: after any moves, failed, cancelled or complete, the database runs with a copy that has every write. I21 checks for one writer meanwhile.
+//! I29: after any sequence of failed, cancelled or completed volume moves, the database runs on a copy that has every write.
+//!
+//! During the moves, I21 checks that the volume has at most one writer.
 
 use std::time::Duration;
 
@@ -10,19 +12,19 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::client_api::ClientApi;
 use super::cluster::Cluster;
-use super::gate::Gate;
 use super::hosts::Host;
-use super::{Breach, breach};
+use super::{Failure, failure};
 use crate::workload::setup::call;
 use crate::workload::{DATABASE, VOLUME};
 
-/// After the faults, in seconds.
+/// How many seconds the database may take to run again after the faults end.
 const SETTLING_S: u32 = 200;
 
-/// Starts machines that join with a token, and the operator.
+/// Starts the hosts, which join with tokens, and the operator who moves the volume.
 pub(super) async fn start(cluster: &Cluster) -> Result<(), String> {
-    let gate = Gate::new(cluster.clone());
+    let api = ClientApi::new(cluster.clone());
     for number in 0..cluster.plan().hosts {
         join(cluster, number).await?;
     }
@@ -30,7 +32,7 @@ pub(super) async fn start(cluster: &Cluster) -> Result<(), String> {
         cluster
             .faults_over()
             .clone()
-            .run_until_cancelled_owned(operate(gate, cluster.plan().seed)),
+            .run_until_cancelled_owned(operate(api, cluster.plan().seed)),
     );
     Ok(())
 }
@@ -42,16 +44,10 @@ pub(super) fn key_of(number: u32) -> String {
 
 /// Lets a machine join with a new token, and starts the machine if it is new.
 pub(super) async fn join(cluster: &Cluster, number: u32) -> Result<(), String> {
-    let gate = Gate::new(cluster.clone());
-    let made = call(
-        &gate,
-        "quorate",
-        "CreateJoinToken",
-        json!({"role": "agent"}),
-    )
-    .await?;
+    let api = ClientApi::new(cluster.clone());
+    let made = call(&api, "quorate", "CreateJoinToken", json!({"role": "agent"})).await?;
     call(
-        &gate,
+        &api,
         "quorate",
         "UseJoinToken",
         json!({"token": made["token"], "role": "agent", "key": key_of(number)}),
@@ -71,8 +67,8 @@ pub(super) async fn join(cluster: &Cluster, number: u32) -> Result<(), String> {
     Ok(())
 }
 
-/// Any call may be refused.
-async fn operate(gate: Gate, seed: u64) {
+/// Randomly moves the volume, cancels moves and redeploys the database. Rejected calls are ignored.
+async fn operate(api: ClientApi, seed: u64) {
     let (mut rng, mut job) = (SmallRng::seed_from_u64(seed), Value::Null);
     loop {
         sleep(Duration::from_millis(rng.random_range(200..4_000))).await;
@@ -87,7 +83,7 @@ async fn operate(gate: Gate, seed: u64) {
         };
         if let Ok(Ok(mut answer)) = tokio::time::timeout(
             Duration::from_secs(1),
-            call(&gate, service, operation, input),
+            call(&api, service, operation, input),
         )
         .await
         {
@@ -96,7 +92,7 @@ async fn operate(gate: Gate, seed: u64) {
     }
 }
 
-pub(super) async fn check(cluster: &Cluster) -> Result<(), Breach> {
+pub(super) async fn check(cluster: &Cluster) -> Result<(), Failure> {
     let name = ClusterName::default_cluster();
     let settled = || {
         let state = cluster
@@ -130,8 +126,8 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Breach> {
             .map(|it| it.machine().writes(VOLUME, generation))
             .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
         return match unused {
-            ..=2 => Err(breach("I29 moves", "no move was begun")),
-            _ if made != kept => Err(breach(
+            ..=2 => Err(failure("I29 moves", "no move was begun")),
+            _ if made != kept => Err(failure(
                 "I29 moves",
                 &format!(
                     "{made} containers have written, and generation {generation} has the writes of {kept}"
@@ -140,8 +136,8 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Breach> {
             _ => Ok(()),
         };
     }
-    Err(breach(
+    Err(failure(
         "I29 moves",
-        "a job does not end, or the database does not run",
+        "a volume job did not finish, or the database is not running",
     ))
 }

@@ -1,5 +1,5 @@
-//! Does the faults of a plan: each has a task of its own that waits for its time, does it, and takes it back when its time is over or
-//! all faults are.
+//! Injects a plan's faults ("nemesis" is Jepsen's term for this). Each fault has its own task, which undoes the fault when its
+//! duration has passed or the fault phase ends.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use super::cluster::Cluster;
 use super::hosts::Host;
 use super::nodes::{End, Node};
 use super::operator;
-use crate::plan::{Fault, Order, Target, What};
+use crate::plan::{Fault, FaultKind, OperatorAction, Target};
 use crate::trace::Event;
 use crate::world::Place;
 use crate::world::network::Filter;
 
-/// An agent that flaps lives this long, at most.
+/// The longest time that a flapping agent stays up.
 const FLAP: Duration = Duration::from_millis(1_500);
 
-/// Waits, does the fault, waits, takes it back.
-pub(super) async fn inflict(cluster: Cluster, fault: Fault) {
+/// Waits for the fault's start time, injects the fault, and later undoes it.
+pub(super) async fn inject(cluster: Cluster, fault: Fault) {
     let begins = Instant::now() + Duration::from_millis(fault.at_ms);
     let over = cluster.faults_over().clone();
     if over
@@ -32,22 +32,22 @@ pub(super) async fn inflict(cluster: Cluster, fault: Fault) {
     {
         return;
     }
-    cluster.trace().tell(Event::Fault(fault.to_string()));
+    cluster.trace().record(Event::Fault(fault.to_string()));
     let span = Duration::from_millis(fault.for_ms);
     let nemesis = Nemesis { cluster, span };
     let undo = nemesis.begin(&fault.what);
     match (&fault.what, undo) {
-        (What::FlapAgent(number), _) => {
+        (FaultKind::FlapAgent(number), _) => {
             let _ = over.run_until_cancelled(nemesis.flap(*number)).await;
         }
-        (What::FirewallNextLeader, _) => {
+        (FaultKind::FirewallNextLeader, _) => {
             let _ = over
                 .run_until_cancelled(nemesis.firewall_next_leader())
                 .await;
         }
-        (What::Operate(order), _) => {
+        (FaultKind::Operate(action), _) => {
             let _ = over
-                .run_until_cancelled(Box::pin(nemesis.operate(*order)))
+                .run_until_cancelled(Box::pin(nemesis.operate(*action)))
                 .await;
         }
         (_, Some(undo)) => {
@@ -56,13 +56,13 @@ pub(super) async fn inflict(cluster: Cluster, fault: Fault) {
             nemesis
                 .cluster
                 .trace()
-                .tell(Event::Fault(format!("{} over", fault.what.kind())));
+                .record(Event::Fault(format!("{} over", fault.what.kind())));
         }
         (_, None) => {}
     }
 }
 
-/// Takes a fault back.
+/// Undoes a fault.
 type Undo = Box<dyn FnOnce() + Send>;
 
 struct Nemesis {
@@ -71,61 +71,63 @@ struct Nemesis {
 }
 
 impl Nemesis {
-    /// Begins a fault; says how to take it back if it does not end by itself.
+    /// Injects a fault. Returns a function that undoes it, unless the fault ends by itself.
     #[expect(clippy::too_many_lines, reason = "one flat match over the faults")]
-    fn begin(&self, what: &What) -> Option<Undo> {
+    fn begin(&self, what: &FaultKind) -> Option<Undo> {
         match what {
-            What::Cut(from, to) => self.cut(vec![(self.at(*from), self.at(*to))]),
-            What::Isolate(target) => self.cut(self.ways(&[self.at(*target)], true, true)),
-            What::Mute(target) => self.cut(self.ways(&[self.at(*target)], true, false)),
-            What::Deafen(target) => self.cut(self.ways(&[self.at(*target)], false, true)),
-            What::Split(side) => self.cut(self.ways(side, true, true)),
-            What::Slow(from, to, ms) => self.slow(vec![(self.at(*from), self.at(*to))], *ms),
-            What::SlowLinks(node, ms) => self.slow(self.ways_to_nodes(self.at(*node), None), *ms),
-            What::ReachesOnly(node, other) => {
-                self.cut(self.ways_to_nodes(self.at(*node), Some(self.at(*other))))
+            FaultKind::Cut(from, to) => self.cut(vec![(self.at(*from), self.at(*to))]),
+            FaultKind::Isolate(target) => self.cut(self.links(&[self.at(*target)], true, true)),
+            FaultKind::Mute(target) => self.cut(self.links(&[self.at(*target)], true, false)),
+            FaultKind::Deafen(target) => self.cut(self.links(&[self.at(*target)], false, true)),
+            FaultKind::Split(side) => self.cut(self.links(side, true, true)),
+            FaultKind::Slow(from, to, ms) => self.slow(vec![(self.at(*from), self.at(*to))], *ms),
+            FaultKind::SlowLinks(node, ms) => {
+                self.slow(self.links_to_nodes(self.at(*node), None), *ms)
             }
-            What::Firewall(node) => self.filter(*node, Filter::OutgoingConnections),
-            What::DropsLarge(node) => self.filter(*node, Filter::LargeMessages),
-            What::Storm(weather) => {
+            FaultKind::ReachesOnly(node, other) => {
+                self.cut(self.links_to_nodes(self.at(*node), Some(self.at(*other))))
+            }
+            FaultKind::Firewall(node) => self.filter(*node, Filter::OutgoingConnections),
+            FaultKind::DropsLarge(node) => self.filter(*node, Filter::LargeMessages),
+            FaultKind::Storm(conditions) => {
                 let (network, usual) = (
                     self.cluster.network().clone(),
-                    self.cluster.plan().weather.clone(),
+                    self.cluster.plan().conditions.clone(),
                 );
-                network.set_weather(weather.clone());
-                Some(Box::new(move || network.set_weather(usual)))
+                network.set_conditions(conditions.clone());
+                Some(Box::new(move || network.set_conditions(usual)))
             }
-            What::Kill(target) => self.crash(*target, false),
-            What::Power(target) => self.crash(*target, true),
-            What::Blackout => {
+            FaultKind::Kill(target) => self.crash(*target, false),
+            FaultKind::Power(target) => self.crash(*target, true),
+            FaultKind::Blackout => {
                 self.cluster
                     .nodes()
                     .values()
                     .for_each(|node| node.crash(self.end(true)));
                 None
             }
-            What::PowerAfter(target, operations) => self.on_node(*target, |node| {
+            FaultKind::PowerAfter(target, operations) => self.on_node(*target, |node| {
                 node.prepare(self.end(true));
                 node.disk().cut_power_after(*operations);
                 None
             }),
-            What::Restart(target) => self.on_node(*target, |node| {
+            FaultKind::Restart(target) => self.on_node(*target, |node| {
                 node.restart(self.span);
                 None
             }),
-            What::DiskFails(target, operations) => self.on_node(*target, |node| {
+            FaultKind::DiskFails(target, operations) => self.on_node(*target, |node| {
                 node.disk().fail_after(*operations);
                 None
             }),
-            What::DiskFull(target) => self.on_node(*target, |node| {
+            FaultKind::DiskFull(target) => self.on_node(*target, |node| {
                 node.disk().set_full(true);
                 Some(Box::new(move || node.disk().set_full(false)))
             }),
-            What::DiskSlow(target, ms) => self.on_node(*target, |node| {
+            FaultKind::DiskSlow(target, ms) => self.on_node(*target, |node| {
                 node.disk().set_slower(Duration::from_millis(*ms));
                 Some(Box::new(move || node.disk().set_slower(Duration::ZERO)))
             }),
-            What::DiskHangs(target) => self.on_node(*target, |node| {
+            FaultKind::DiskHangs(target) => self.on_node(*target, |node| {
                 node.disk().set_hanging(true);
                 Some(Box::new(move || {
                     node.disk().set_hanging(false);
@@ -135,57 +137,63 @@ impl Nemesis {
                     });
                 }))
             }),
-            What::ClockJump(target, ms) => self.clock(*target, *ms),
-            What::KillAgent(number) => self.on_host(*number, |host| {
+            FaultKind::ClockJump(target, ms) => self.clock(*target, *ms),
+            FaultKind::KillAgent(number) => self.on_host(*number, |host| {
                 host.kill(self.span);
                 None
             }),
-            What::FlapAgent(_) | What::Operate(_) | What::FirewallNextLeader => None,
-            What::CloneAgent(number) => self.clone_agent(*number),
-            What::HostPower(number) => self.on_host(*number, |host| {
+            FaultKind::FlapAgent(_) | FaultKind::Operate(_) | FaultKind::FirewallNextLeader => None,
+            FaultKind::CloneAgent(number) => self.clone_agent(*number),
+            FaultKind::HostPower(number) => self.on_host(*number, |host| {
                 host.kill(self.span);
                 host.machine().lose_power();
                 None
             }),
-            What::RuntimeSlow(number, ms) => self.on_host(*number, |host| {
+            FaultKind::RuntimeSlow(number, ms) => self.on_host(*number, |host| {
                 host.machine().set_slower(Duration::from_millis(*ms));
                 Some(Box::new(move || host.machine().set_slower(Duration::ZERO)))
             }),
-            What::RuntimeRefuses(number) => self.on_host(*number, |host| {
+            FaultKind::RuntimeRefuses(number) => self.on_host(*number, |host| {
                 host.machine().set_refusing(true);
                 Some(Box::new(move || host.machine().set_refusing(false)))
             }),
         }
     }
 
-    async fn operate(&self, order: Order) {
+    async fn operate(&self, action: OperatorAction) {
         let cluster = &self.cluster;
         let node = |target| match self.at(target) {
             Place::Node(id) => Some(NodeId(id)),
             Place::Host(_) | Place::Client(_) => None,
         };
-        match order {
-            Order::Join => operator::invite(cluster, None).await,
-            Order::Replace(old) => operator::invite(cluster, node(old)).await,
-            Order::Remove(old) => operator::ask_of(cluster, "RemoveNode", node(old)).await,
-            Order::Transfer(next) => operator::ask_of(cluster, "TransferLeader", node(next)).await,
-            Order::Promote(learner) => operator::promote(cluster, node(learner)).await,
-            Order::Recover => operator::recover(cluster).await,
-            Order::Upgrade(target) => {
-                self.exchange(target, StateVersion::NEWEST);
+        match action {
+            OperatorAction::Join => operator::invite(cluster, None).await,
+            OperatorAction::Replace(old) => operator::invite(cluster, node(old)).await,
+            OperatorAction::Remove(old) => {
+                operator::call_for_node(cluster, "RemoveNode", node(old)).await
+            }
+            OperatorAction::Transfer(next) => {
+                operator::call_for_node(cluster, "TransferLeader", node(next)).await
+            }
+            OperatorAction::Promote(learner) => operator::promote(cluster, node(learner)).await,
+            OperatorAction::Recover => operator::recover(cluster).await,
+            OperatorAction::Upgrade(target) => {
+                self.restart_with_release(target, StateVersion::NEWEST);
                 operator::rehearse(cluster).await;
             }
-            Order::Downgrade(target) => self.exchange(target, StateVersion::CURRENT),
-            Order::Spoil(target, damage) => {
+            OperatorAction::Downgrade(target) => {
+                self.restart_with_release(target, StateVersion::CURRENT)
+            }
+            OperatorAction::Spoil(target, damage) => {
                 if let Some(id) = node(target) {
-                    operator::spoil(cluster, id, damage).await;
+                    operator::damage_disk(cluster, id, damage).await;
                 }
             }
         }
     }
 
-    /// Starts a node anew with the program that knows the state up to this version.
-    fn exchange(&self, target: Target, knows: StateVersion) {
+    /// Restarts a node with a release that supports state versions up to `knows`.
+    fn restart_with_release(&self, target: Target, knows: StateVersion) {
         self.on_node(target, |node| {
             node.install(knows);
             node.restart(operator::RESTART);
@@ -227,8 +235,8 @@ impl Nemesis {
         })
     }
 
-    /// The ways between these places and all others: out of them, into them, or both.
-    fn ways(&self, places: &[Place], out: bool, into: bool) -> Vec<(Place, Place)> {
+    /// The directed links between `places` and all other places. `out` selects outgoing links, and `into` selects incoming links.
+    fn links(&self, places: &[Place], out: bool, into: bool) -> Vec<(Place, Place)> {
         let all = self.cluster.places();
         let others: Vec<Place> = all
             .into_iter()
@@ -237,38 +245,39 @@ impl Nemesis {
         let pairs = places
             .iter()
             .flat_map(|place| others.iter().map(move |other| (*place, *other)));
-        let mut ways = Vec::new();
+        let mut links = Vec::new();
         for (place, other) in pairs {
             if out {
-                ways.push((place, other));
+                links.push((place, other));
             }
             if into {
-                ways.push((other, place));
+                links.push((other, place));
             }
         }
-        ways
+        links
     }
 
-    fn cut(&self, ways: Vec<(Place, Place)>) -> Option<Undo> {
+    fn cut(&self, links: Vec<(Place, Place)>) -> Option<Undo> {
         let network = self.cluster.network().clone();
-        ways.iter().for_each(|(from, to)| network.cut(*from, *to));
+        links.iter().for_each(|(from, to)| network.cut(*from, *to));
         Some(Box::new(move || {
-            ways.iter().for_each(|(from, to)| network.mend(*from, *to));
+            links.iter().for_each(|(from, to)| network.heal(*from, *to));
         }))
     }
 
-    /// The ways between a node and the other nodes, in both directions.
-    fn ways_to_nodes(&self, node: Place, except: Option<Place>) -> Vec<(Place, Place)> {
-        let mut ways = self.ways(&[node], true, true);
+    /// The links between a node and the other nodes, in both directions.
+    fn links_to_nodes(&self, node: Place, except: Option<Place>) -> Vec<(Place, Place)> {
+        let mut links = self.links(&[node], true, true);
         let counts = |place: &Place| matches!(place, Place::Node(_)) && Some(*place) != except;
-        ways.retain(|(from, to)| counts(if *from == node { to } else { from }));
-        ways
+        links.retain(|(from, to)| counts(if *from == node { to } else { from }));
+        links
     }
 
-    fn slow(&self, ways: Vec<(Place, Place)>, ms: u64) -> Option<Undo> {
+    fn slow(&self, links: Vec<(Place, Place)>, ms: u64) -> Option<Undo> {
         let network = self.cluster.network().clone();
         let set = move |by| {
-            ways.iter()
+            links
+                .iter()
                 .for_each(|(from, to)| network.slow(*from, *to, by));
         };
         set(Duration::from_millis(ms));
@@ -280,7 +289,7 @@ impl Nemesis {
         Some(Box::new(move || drop(firewall)))
     }
 
-    /// Catches the winner of the next election before its first message has arrived.
+    /// Blocks the outgoing connections of the next election's winner, before its first message arrives.
     async fn firewall_next_leader(&self) {
         let nodes = self.cluster.nodes().into_iter();
         let elections = nodes.filter_map(|(id, node)| {
@@ -333,12 +342,12 @@ impl Nemesis {
             return;
         };
         let until = Instant::now() + self.span;
-        let mut life = FLAP;
+        let mut uptime = FLAP;
         while Instant::now() < until {
             host.kill(Duration::from_millis(100));
-            // Shorter and longer lives by turns.
-            life = if life > FLAP / 8 { life / 2 } else { FLAP };
-            tokio::time::sleep(life).await;
+            // Cycle through long and short uptimes.
+            uptime = if uptime > FLAP / 8 { uptime / 2 } else { FLAP };
+            tokio::time::sleep(uptime).await;
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What an operator does with nodes: asks the cluster to change, and starts a new machine with the token that it gives. All else is the cluster's affair.
+//! Simulates an operator who adds, removes, upgrades and recovers nodes. For a membership change, the operator only calls the API
+//! and starts the new machine with its token. The cluster must do the rest.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use quorate_server::files::Files;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::client_api::ClientApi;
 use super::cluster::Cluster;
-use super::gate::Gate;
 use super::hosts::Host;
 use super::nodes::Node;
 use crate::api::{Api as _, Call, Outcome};
@@ -20,35 +21,39 @@ use crate::plan::Damage;
 use crate::world::Place;
 use crate::world::files::Image;
 
-/// Operators are no clients of the run, and their way to the nodes is open.
+/// The operator's client number. It is not among the plan's clients, so no partition affects it.
 const OPERATOR: u32 = u32::MAX - 1;
 /// How long an operator waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// A program is exchanged within this.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// A node's downtime during an upgrade or downgrade.
 pub(super) const RESTART: Duration = Duration::from_millis(200);
-/// Time for a node to be back before the next is stopped.
+/// The time that a node gets to restart before the next node is stopped.
 const BETWEEN_RESTARTS: Duration = Duration::from_secs(3);
-/// Messages of a node that is down are late by less than this, and so is what others hear of what it held.
-const AFTERMATH: Duration = Duration::from_secs(3);
+/// After this time, all messages from a stopped node have arrived, and its entries have reached the other nodes.
+const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
 /// Pause before all nodes are asked again.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Has a new node come, and take the place of another if one is named that still is a member.
+/// Invites and starts a new node. It replaces the node `replaces`, if that node is still a member.
 pub(super) async fn invite(cluster: &Cluster, replaces: Option<NodeId>) {
-    let invited = ask(cluster, "InviteNode", json!({"replaces": replaces})).await;
+    let invited = call_any_node(cluster, "InviteNode", json!({"replaces": replaces})).await;
     let token = invited["token"].as_str();
     let token = token.and_then(|text| text.parse::<Token>().ok());
     token.into_iter().for_each(|token| cluster.add_node(token));
 }
 
-/// Asks something of a node, which the cluster may refuse.
-pub(super) async fn ask_of(cluster: &Cluster, operation: &'static str, node: Option<NodeId>) {
-    ask(cluster, operation, json!({"nodeId": node})).await;
+/// Calls an operation that takes a node id. The cluster may reject it.
+pub(super) async fn call_for_node(
+    cluster: &Cluster,
+    operation: &'static str,
+    node: Option<NodeId>,
+) {
+    call_any_node(cluster, operation, json!({"nodeId": node})).await;
 }
 
-/// Has a node vote, also where that makes an even number.
+/// Promotes a node to voter, even if the number of voters becomes even.
 pub(super) async fn promote(cluster: &Cluster, node: Option<NodeId>) {
-    ask(
+    call_any_node(
         cluster,
         "PromoteNode",
         json!({"nodeId": node, "force": true}),
@@ -56,25 +61,25 @@ pub(super) async fn promote(cluster: &Cluster, node: Option<NodeId>) {
     .await;
 }
 
-/// Asks for what only the next version of the state has: it is done where all know that version, and refused before.
+/// Calls an operation that needs the next state version. The cluster must reject it until all nodes support that version.
 pub(super) async fn rehearse(cluster: &Cluster) {
-    ask(cluster, "RehearseUpgrade", json!({})).await;
+    call_any_node(cluster, "RehearseUpgrade", json!({})).await;
 }
 
-/// What an operator finds on the disk of a node.
-struct Find {
+/// A stopped node's store, as a candidate for disaster recovery.
+struct Candidate {
     node: Node,
     files: Arc<dyn Files>,
     survivor: OfflineStore,
 }
 
-impl Find {
-    /// Where its log ends. What was committed is on the disk whose log ends last.
+impl Candidate {
+    /// The term and index at which the log ends. The candidate with the highest pair has every committed entry.
     fn end(&self) -> (u64, u64) {
         (self.survivor.holds.term, self.survivor.holds.last)
     }
 
-    /// Makes a cluster of its own of it, in a directory beside the old one, and gives that.
+    /// Creates a single-node cluster from this store in a new directory, and returns that directory.
     fn force_new_cluster(&self) -> anyhow::Result<PathBuf> {
         let parent = Path::new("/quorate");
         let directory = parent.join(format!("anew-{}", self.survivor.holds.last));
@@ -86,26 +91,26 @@ impl Find {
     }
 }
 
-/// Has the node whose disk holds the most go on alone; the machines of all others are lost. Does nothing where a disk cannot be read.
+/// Forces a new cluster from the node with the newest log, and abandons all other nodes. Does nothing if a disk cannot be read.
 pub(super) async fn recover(cluster: &Cluster) {
     let nodes = cluster.nodes();
     nodes.values().for_each(Node::hold);
-    sleep(ASK_AGAIN).await;
-    let mut best: Option<Find> = None;
+    sleep(RETRY_PAUSE).await;
+    let mut best: Option<Candidate> = None;
     for node in nodes.values() {
         node.disk().repair();
-        let config = node.look_into();
+        let config = node.offline_config();
         let files = Arc::clone(&config.files);
         match inspect(config).await {
             Ok(survivor) => {
-                let find = Find {
+                let candidate = Candidate {
                     node: node.clone(),
                     files,
                     survivor,
                 };
                 best = match best {
-                    Some(best) if best.end() >= find.end() => Some(best),
-                    _ => Some(find),
+                    Some(best) if best.end() >= candidate.end() => Some(best),
+                    _ => Some(candidate),
                 };
             }
             Err(InspectError::Nobody { .. }) => {}
@@ -116,16 +121,16 @@ pub(super) async fn recover(cluster: &Cluster) {
             }
         }
     }
-    // Nothing is waited for from here on: all of it happens, or nothing.
-    if let Some(find) = best {
-        match find.force_new_cluster() {
+    // There is no `await` below, so cancellation cannot leave the recovery half done.
+    if let Some(candidate) = best {
+        match candidate.force_new_cluster() {
             Ok(directory) => {
-                cluster.count_lost(find.survivor.holds.last);
-                let others = nodes.values().filter(|node| !node.is(&find.node));
+                cluster.freeze_applied_count(candidate.survivor.holds.last);
+                let others = nodes.values().filter(|node| !node.is(&candidate.node));
                 let lost: Vec<Node> = others.cloned().collect();
                 lost.iter().for_each(Node::abandon);
                 tokio::spawn(bring_back(cluster.clone(), lost));
-                find.node.move_to(directory);
+                candidate.node.move_to(directory);
             }
             Err(error) => cluster.trace().note(format_args!("no recovery: {error}")),
         }
@@ -133,12 +138,12 @@ pub(super) async fn recover(cluster: &Cluster) {
     nodes.values().for_each(Node::release);
 }
 
-/// Once every agent has seen the recovered cluster, the lost nodes start again, and so do the agents. With an even seed the lost nodes
-/// cannot reach the survivor, so that only an agent can tell them.
+/// Restarts the lost nodes and then the agents, once every agent has seen the recovered cluster. With an even seed the lost nodes
+/// cannot reach the survivor, so they can learn of the recovery only from an agent.
 async fn bring_back(cluster: Cluster, lost: Vec<Node>) {
     let scenario = async {
         while !cluster.hosts().iter().all(Host::has_seen_a_recovery) {
-            sleep(ASK_AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
         for node in lost.into_iter().filter(Node::is_founder) {
             let survivors = cluster.nodes().into_keys().map(|id| Place::Node(id.0));
@@ -147,15 +152,15 @@ async fn bring_back(cluster: Cluster, lost: Vec<Node>) {
             }
             tokio::spawn(node.return_from_the_old_cluster(cluster.clone()));
         }
-        sleep(AFTERMATH).await;
+        sleep(PROPAGATION_DELAY).await;
         cluster.hosts().iter().for_each(|host| host.kill(RESTART));
     };
     cluster.faults_over().run_until_cancelled(scenario).await;
 }
 
-/// Something becomes of a node's disk while it is down and the others are well: all that they need they have. The node goes on with that disk, or finds out
-/// that it must not; then a new machine takes its place.
-pub(super) async fn spoil(cluster: &Cluster, id: NodeId, damage: Damage) {
+/// Stops a node and damages its disk, provided that the other voters are running and have all its entries. The node either
+/// continues with that disk or refuses to. If it refuses, a new node replaces it.
+pub(super) async fn damage_disk(cluster: &Cluster, id: NodeId, damage: Damage) {
     let Some(node) = cluster.nodes().remove(&id) else {
         return;
     };
@@ -168,7 +173,7 @@ pub(super) async fn spoil(cluster: &Cluster, id: NodeId, damage: Damage) {
     };
     let had = (status.leadership.term, status.last_index);
     node.hold();
-    sleep(AFTERMATH).await;
+    sleep(PROPAGATION_DELAY).await;
     if !node.is_down() || !is_dispensable(cluster, id, status.last_index) {
         cluster.trace().note(format_args!("n{id} keeps its disk"));
         node.release();
@@ -185,16 +190,16 @@ pub(super) async fn spoil(cluster: &Cluster, id: NodeId, damage: Damage) {
     node.put_back(image, had);
     node.release();
     let cluster = cluster.clone();
-    // Also when all faults are over: it is for the operator to make it good.
+    // This task outlives the fault phase, because only the operator can replace the node.
     tokio::spawn(async move {
         while !node.is_gone() {
-            sleep(ASK_AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
         invite(&cluster, Some(id)).await;
     });
 }
 
-/// Whether all who vote beside a node run, know it, and have what it had.
+/// Whether there are at least three voters, and all other voters are running, know node `id` and have applied index `last`.
 fn is_dispensable(cluster: &Cluster, id: NodeId, last: u64) -> bool {
     let nodes = cluster.moment().nodes;
     let Some(leader) = nodes.values().find(|node| node.status.leadership.is_me) else {
@@ -211,11 +216,11 @@ fn is_dispensable(cluster: &Cluster, id: NodeId, last: u64) -> bool {
     voters.len() > 2 && others.all(has_all)
 }
 
-/// Ends an upgrade that has begun: the nodes that are left get the newest program, one after the other.
+/// Completes a partial upgrade by upgrading the remaining nodes one at a time.
 pub(super) async fn finish_upgrade(cluster: &Cluster) {
-    let newest = cluster.newest_program();
+    let newest = cluster.newest_version();
     for node in cluster.nodes().into_values() {
-        if node.program() < newest {
+        if node.version() < newest {
             node.install(newest);
             node.restart(RESTART);
             sleep(BETWEEN_RESTARTS).await;
@@ -245,25 +250,25 @@ pub(super) fn stop_removed_nodes_without_peers(cluster: &Cluster) {
     }
 }
 
-/// Asks one node after the other until one says yes or no.
-async fn ask(cluster: &Cluster, operation: &'static str, body: Value) -> Value {
-    let gate = Gate::new(cluster.clone());
+/// Tries the nodes in turn until a node accepts or rejects the call. Returns the response body.
+async fn call_any_node(cluster: &Cluster, operation: &'static str, body: Value) -> Value {
+    let api = ClientApi::new(cluster.clone());
     loop {
-        for node in gate.nodes() {
+        for node in api.nodes() {
             let call = Call {
                 client: OPERATOR,
                 node,
                 service: "quorate",
                 operation,
                 body: body.clone(),
-                patience: PATIENCE,
+                time_limit: TIMEOUT,
             };
-            if let Outcome::Answered(answer) = gate.call(call).await
+            if let Outcome::Answered(answer) = api.call(call).await
                 && answer.status < 500
             {
                 return answer.body;
             }
         }
-        sleep(ASK_AGAIN).await;
+        sleep(RETRY_PAUSE).await;
     }
 }

@@ -1,4 +1,4 @@
-//! What a node's controllers reach outside the cluster: metrics, a provider of machines, a webhook, and an ACME directory that is down.
+//! Simulates the external systems that controllers use: metrics, a machine provider, a webhook, and an ACME directory that is always down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use quorate_server::entropy;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::breach;
+use super::client_api::ClientApi;
 use super::cluster::Cluster;
-use super::gate::Gate;
+use super::failure;
 use super::hosts::Host;
+use crate::workload::controllers::{GROUP, load};
 use crate::workload::setup::call;
-use crate::workload::upkeep::{GROUP, load};
 
 const LIMITS: GroupLimits = GroupLimits {
     min: 0,
@@ -30,12 +30,12 @@ const LIMITS: GroupLimits = GroupLimits {
     join_timeout_ms: 120_000,
     scale_in_after_ms: 5_000,
 };
-/// I26: a node orders no certificate again sooner than this after a failure.
+/// I26: after a failed certificate order, a node must wait at least this long before it orders again.
 const ORDER_PAUSE: Duration = Duration::from_secs(15);
 
-/// The provider's machines by name, and the messages that the webhook has taken.
+/// The provider's machines by name, and the messages that the webhook has received.
 #[derive(Default)]
-pub(super) struct Provided(
+pub(super) struct ExternalState(
     Mutex<BTreeMap<String, Machine>>,
     pub(super) Mutex<Vec<Value>>,
 );
@@ -46,7 +46,7 @@ enum Machine {
     Destroyed,
 }
 
-/// For one life of one node.
+/// The external systems as one incarnation of a node sees them.
 pub(super) struct Simulated {
     cluster: Cluster,
     last_order: Mutex<Option<Instant>>,
@@ -68,14 +68,14 @@ impl Simulated {
         }
     }
 
-    /// Idempotent by the machine's name, as a provider has to be. It may report a failure after it has acted.
+    /// Creates or destroys a machine. The call is idempotent by machine name, as providers must be. It may report a failure after it has acted.
     async fn provide(&self, ProviderCall { request, .. }: &ProviderCall) -> Result<(), String> {
         take_up_to(4_000).await;
         let name = request["machine"].as_str().unwrap_or_default().to_owned();
         self.cluster
             .trace()
             .note(format_args!("provider: {} {name}", request["action"]));
-        let mut machines = self.cluster.provided().0.lock();
+        let mut machines = self.cluster.external().0.lock();
         if request["action"] == "destroy" {
             if let Some(Machine::Running(host)) = machines.insert(name, Machine::Destroyed) {
                 host.remove();
@@ -91,14 +91,14 @@ impl Simulated {
         }
     }
 
-    /// It may fail before or after it has taken the message.
+    /// Delivers a message to the webhook. The call may fail before or after the webhook has received the message.
     async fn deliver(&self, outgoing: Outgoing) -> Outcome {
         take_up_to(1_000).await;
         let (Ok(Rendered::Http(request)), false) = (outgoing.render(), one_in(4)) else {
             return Outcome::of_http(Ok(503));
         };
         self.cluster
-            .provided()
+            .external()
             .1
             .lock()
             .extend(serde_json::from_slice(request.body()).ok());
@@ -106,7 +106,7 @@ impl Simulated {
         Outcome::of_http(Ok(if one_in(8) { 504 } else { 200 }))
     }
 
-    /// Returns why it failed.
+    /// Simulates a failing certificate order, checks I26, and returns the error message.
     async fn order(&self) -> String {
         take_up_to(1_000).await;
         if self
@@ -115,7 +115,7 @@ impl Simulated {
             .replace(Instant::now())
             .is_some_and(|last| last.elapsed() < ORDER_PAUSE)
         {
-            self.cluster.looking().tell(breach(
+            self.cluster.monitor().fail(failure(
                 "I26 orders",
                 "a certificate was ordered again without a pause",
             ));
@@ -126,17 +126,17 @@ impl Simulated {
 
 /// Uses the machine's token, and starts its agent.
 async fn boot(cluster: Cluster, name: String, token: Value) {
-    let (gate, key) = (Gate::new(cluster.clone()), format!("{name:0>64}"));
+    let (api, key) = (ClientApi::new(cluster.clone()), format!("{name:0>64}"));
     let is_wanted = || {
         matches!(
-            cluster.provided().0.lock().get(&name),
+            cluster.external().0.lock().get(&name),
             Some(Machine::Booting)
         )
     };
     while is_wanted() {
         take_up_to(5_000).await;
         if call(
-            &gate,
+            &api,
             "quorate",
             "UseJoinToken",
             json!({"token": token, "role": "agent", "key": key}),
@@ -155,7 +155,7 @@ async fn boot(cluster: Cluster, name: String, token: Value) {
             host.set_key(key);
             cluster.add_host(host.clone());
             cluster
-                .provided()
+                .external()
                 .0
                 .lock()
                 .insert(name, Machine::Running(host));
@@ -169,7 +169,7 @@ impl Outside for Simulated {
         [(GROUP.to_owned(), LIMITS)].into()
     }
 
-    /// Now and then no node answers.
+    /// Returns the scenario's load metric. One read in eight gets no reply from any node.
     fn read_series(&self, ranges: Vec<SeriesRange>) -> BoxFuture<'_, Vec<NodeReply>> {
         let bucket = |time_s| Bucket {
             time_s,

@@ -20,10 +20,10 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use super::client_api::ClientApi;
 use super::cluster::Cluster;
-use super::gate::Gate;
 use super::nodes::Node;
-use super::{Breach, breach, moves};
+use super::{Failure, failure, moves};
 use crate::workload::VOLUME;
 use crate::workload::setup::call;
 use crate::world::clocks::BEGINNING_MS;
@@ -31,11 +31,11 @@ use crate::world::clocks::BEGINNING_MS;
 const DELETIONS: &str = "I31 written copies";
 const STARTS: &str = "I32 superseded copies";
 const BACKUP_EVERY: Duration = Duration::from_millis(100);
-/// The machines that join during the run. Number 3 would stand for an older agent.
+/// The hosts that join during the run. Host 3 is skipped, because it simulates an older agent.
 const LATE_HOSTS: [u32; 2] = [4, 5];
-/// After the faults, in seconds.
+/// How many seconds the database may take to run again after the faults end.
 const SETTLING_S: u32 = 300;
-/// By then every machine has reported, and the operator answers a doubt that is left.
+/// After this many seconds every machine has reported its copies. If the current copy is still ambiguous, the operator chooses it.
 const CHOICE_AFTER_S: u32 = 100;
 
 pub(super) fn leaders_backup(cluster: &Cluster) -> Option<Backup> {
@@ -49,11 +49,11 @@ pub(super) fn leaders_backup(cluster: &Cluster) -> Option<Backup> {
 }
 
 /// Runs until the faults are over and the database runs.
-pub(super) async fn run(cluster: &Cluster) -> Result<(), Breach> {
+pub(super) async fn run(cluster: &Cluster) -> Result<(), Failure> {
     let mut rng = SmallRng::seed_from_u64(!cluster.plan().seed);
     let end = Instant::now() + cluster.plan().safety();
     let mut backups = Vec::<Backup>::new();
-    if cluster.plan().upkeep == Some(crate::plan::Upkeep::Clones) {
+    if cluster.plan().scenario == Some(crate::plan::Scenario::Clones) {
         tokio::spawn(super::clones::run(cluster.clone()));
     } else {
         tokio::spawn(join_machines(cluster.clone(), rng.random()));
@@ -61,7 +61,7 @@ pub(super) async fn run(cluster: &Cluster) -> Result<(), Breach> {
     while Instant::now() < end {
         let restore_at = Instant::now() + Duration::from_millis(rng.random_range(20_000..120_000));
         while Instant::now() < restore_at {
-            cluster.looking().unbroken_for(BACKUP_EVERY).await?;
+            cluster.monitor().wait_unless_failed(BACKUP_EVERY).await?;
             check_disks(cluster)?;
             // A state that lacks the machine of the first copy cannot know that the volume exists.
             let backup = leaders_backup(cluster)
@@ -80,7 +80,7 @@ pub(super) async fn run(cluster: &Cluster) -> Result<(), Breach> {
     settle(cluster).await
 }
 
-/// Now and then a new machine joins, or one that the restored state does not know joins again.
+/// At random intervals, joins a machine that is new or that the restored state does not know.
 async fn join_machines(cluster: Cluster, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     loop {
@@ -108,15 +108,15 @@ async fn restore(cluster: &Cluster, backup: &Backup) {
         backup.about().index
     ));
     if written.is_ok() {
-        cluster.looking().note_rewind();
-        cluster.count_lost(1);
+        cluster.monitor().note_rewind();
+        cluster.freeze_applied_count(1);
         nodes[1..].iter().for_each(Node::abandon);
     }
     nodes.iter().for_each(Node::release);
 }
 
 fn write_node(node: &Node, backup: &Backup, at: Millis) -> anyhow::Result<()> {
-    let config = node.look_into();
+    let config = node.offline_config();
     let state = backup.state();
 
     let options = BootstrapOptions {
@@ -141,10 +141,10 @@ fn write_node(node: &Node, backup: &Backup, at: Millis) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_disks(cluster: &Cluster) -> Result<(), Breach> {
+fn check_disks(cluster: &Cluster) -> Result<(), Failure> {
     let hosts = cluster.hosts();
     if let Some(host) = hosts.iter().find(|it| it.machine().has_deleted_writes()) {
-        return Err(breach(
+        return Err(failure(
             DELETIONS,
             &format!(
                 "h{} has deleted a copy that a container had written to",
@@ -162,7 +162,7 @@ fn check_disks(cluster: &Cluster) -> Result<(), Breach> {
         .max()
         .unwrap_or(0);
     if made != kept {
-        return Err(breach(
+        return Err(failure(
             STARTS,
             &format!(
                 "{made} containers have written, and the fullest copy has the writes of {kept}"
@@ -172,13 +172,13 @@ fn check_disks(cluster: &Cluster) -> Result<(), Breach> {
     Ok(())
 }
 
-async fn settle(cluster: &Cluster) -> Result<(), Breach> {
+async fn settle(cluster: &Cluster) -> Result<(), Failure> {
     let name = ClusterName::default_cluster();
     let mut doubt = None;
     for second in 0..SETTLING_S {
         cluster
-            .looking()
-            .unbroken_for(Duration::from_secs(1))
+            .monitor()
+            .wait_unless_failed(Duration::from_secs(1))
             .await?;
         check_disks(cluster)?;
         let Some(backup) = leaders_backup(cluster).filter(|_| second > CHOICE_AFTER_S) else {
@@ -199,10 +199,10 @@ async fn settle(cluster: &Cluster) -> Result<(), Breach> {
             _ => {}
         }
     }
-    Err(breach(
+    Err(failure(
         STARTS,
         &format!(
-            "the database does not run; the doubt is {doubt:?}{}",
+            "the database is not running; its volume is blocked by {doubt:?}{}",
             leaders_backup(cluster)
                 .map(|it| copies(it.state()))
                 .unwrap_or_default()
@@ -210,7 +210,7 @@ async fn settle(cluster: &Cluster) -> Result<(), Breach> {
     ))
 }
 
-/// What the state has about the volume, with a line for each instance.
+/// Describes the volume's copies in `state`, with a line for each instance.
 fn copies(state: &State) -> String {
     let lines = state.instances().map(|it| {
         format!(
@@ -237,13 +237,13 @@ async fn choose_last_current_copy(cluster: &Cluster, state: &State) {
         .volume_copies(&name, VOLUME)
         .filter(|(_, copy)| copy.marked_epoch() > 0 && !copy.is_marked_superseded());
     let has_lost_mark =
-        cluster.plan().upkeep == Some(crate::plan::Upkeep::Clones) && unmarked.count() > 1;
+        cluster.plan().scenario == Some(crate::plan::Scenario::Clones) && unmarked.count() > 1;
     if let Some((instance, copy)) =
         last.filter(|(_, copy)| has_lost_mark || copy.is_marked_superseded())
     {
         let input = json!({"name": VOLUME, "containerInstance": instance.id.to_string(), "generation": copy.generation});
         let _ = call(
-            &Gate::new(cluster.clone()),
+            &ClientApi::new(cluster.clone()),
             "quorate",
             "UseVolumeCopy",
             input,

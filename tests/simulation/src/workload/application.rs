@@ -1,4 +1,4 @@
-//! A web service and a database on a sticky volume, and an operator who moves that volume without looking at its machine.
+//! A workload of a web service and a database on a sticky volume, with an operator who reassigns the volume without checking its machine.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::trace::Trace;
 
 /// The name of the database's service and container.
 pub const DATABASE: &str = "db";
-/// The name of its volume.
+/// The name of the database's volume.
 pub const VOLUME: &str = "data";
 /// The note in the history before each call with `force`.
 pub const FORCED: &str = "the operator uses force";
@@ -23,11 +23,11 @@ pub const FORCED: &str = "the operator uses force";
 /// Creates both services.
 ///
 /// # Errors
-/// The call that failed.
+/// Describes the call that failed.
 pub async fn create_application(api: &dyn Api, hosts: u32) -> Result<(), String> {
     let web = json!({"family": "web", "containerDefinitions": [{"name": "web", "image": "run", "memory": 8}]});
     let volume = json!({"name": VOLUME, "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}}});
-    // It ignores SIGTERM, so it still writes for seconds after it was told to stop.
+    // The container ignores SIGTERM, so it keeps writing for seconds after it is asked to stop.
     let container = json!({"name": DATABASE, "image": "deaf", "memory": 8, "stopTimeout": 3, "mountPoints": [{"sourceVolume": VOLUME, "containerPath": "/data"}]});
     let database =
         json!({"family": DATABASE, "volumes": [volume], "containerDefinitions": [container]});
@@ -43,14 +43,14 @@ pub async fn create_application(api: &dyn Api, hosts: u32) -> Result<(), String>
     Ok(())
 }
 
-/// Acts every few seconds, until it is dropped. Any call may be refused.
+/// Sends a random volume or service operation every few seconds, until the future is dropped. Rejected calls are ignored.
 pub async fn move_volumes(api: &dyn Api, seed: u64, (history, trace): (&History, &Trace)) {
     let mut rng = SmallRng::seed_from_u64(seed);
     loop {
         sleep(Duration::from_millis(rng.random_range(200..6_000))).await;
         let node = *api.nodes().choose(&mut rng).expect("there are nodes");
         let ask = async |service, operation, body| {
-            let patience = Duration::from_secs(2);
+            let time_limit = Duration::from_secs(2);
             match api
                 .call(Call {
                     client: 0,
@@ -58,7 +58,7 @@ pub async fn move_volumes(api: &dyn Api, seed: u64, (history, trace): (&History,
                     service,
                     operation,
                     body,
-                    patience,
+                    time_limit,
                 })
                 .await
             {

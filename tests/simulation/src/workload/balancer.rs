@@ -1,20 +1,21 @@
-//! The load balancer of a world whose services have one. Every client creates it, which is idempotent, and so learns its target groups.
+//! Creates the load balancer for plans that use one. Creation is idempotent, so every client creates it in order to learn the
+//! target groups.
 
 use std::time::Duration;
 
 use quorate_core::ids::NodeId;
 use serde_json::{Value, json};
 
-use super::wish::Wish;
+use super::request::Request;
 use crate::api::{Api, Call, Outcome};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The ARNs of the groups for tasks on host ports, and for those with addresses.
+/// The ARNs of two target groups: the first for tasks on host ports, the second for tasks with their own address.
 pub(super) struct TargetGroups([Value; 2]);
 
 impl TargetGroups {
-    /// `None` if a call fails.
+    /// Creates the load balancer, its target groups and its listener. Returns `None` if a call fails.
     pub(super) async fn create(api: &dyn Api, client: u32, node: NodeId) -> Option<Self> {
         let call = async |operation, body| match api
             .call(Call {
@@ -23,7 +24,7 @@ impl TargetGroups {
                 service: "elasticloadbalancing",
                 operation,
                 body,
-                patience: PATIENCE,
+                time_limit: TIMEOUT,
             })
             .await
         {
@@ -49,13 +50,13 @@ impl TargetGroups {
         Some(Self(groups))
     }
 
-    /// Puts a service that the wish deploys into the group that fits its network.
-    pub(super) fn attach(&self, wish: &mut Wish) {
-        if matches!(wish.operation, "CreateService" | "UpdateService")
-            && wish.body["taskDefinition"].is_string()
+    /// If the request deploys a service, adds the target group that matches the service's network mode.
+    pub(super) fn attach(&self, request: &mut Request) {
+        if matches!(request.operation, "CreateService" | "UpdateService")
+            && request.body["taskDefinition"].is_string()
         {
-            let group = &self.0[usize::from(wish.body.get("networkConfiguration").is_some())];
-            wish.body["loadBalancers"] =
+            let group = &self.0[usize::from(request.body.get("networkConfiguration").is_some())];
+            request.body["loadBalancers"] =
                 json!([{"targetGroupArn": group, "containerName": "m0", "containerPort": 80}]);
         }
     }

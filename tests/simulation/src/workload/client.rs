@@ -1,4 +1,4 @@
-//! One client: a wish, a call, and again until it knows what came of it or loses patience.
+//! A simulated client. It generates random requests, and retries each until the outcome is known or the attempts are used up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,21 +15,21 @@ use tokio_util::sync::CancellationToken;
 use super::balancer::TargetGroups;
 use super::known::Known;
 use super::mix::{Mix, pick};
-use super::wish::{Kind, Wish, Wishing};
+use super::request::{Kind, Request, RequestGenerator};
 use crate::api::{Answer, Api, Call, Outcome};
 use crate::trace::Trace;
 
-/// Pause before another try, at most: a node that is down answers at once.
+/// The longest pause before a retry. A pause is needed because a call to a stopped node fails immediately.
 const TRY_PAUSE_MS: u64 = 300;
-/// One wish in so many is watched while it is pursued.
-const WATCHED_ONE_IN: u32 = 16;
-/// How often it is looked.
-const LOOKS: usize = 8;
-/// Within one of these: about as long as a write takes between near and between distant nodes, so that some looks begin while others are on their
-/// way and all changes.
-const LOOKS_US: [u64; 3] = [4_000, 20_000, 100_000];
+/// One in this many requests is accompanied by a burst of concurrent reads.
+const READ_BURST_ONE_IN: u32 = 16;
+/// The number of reads in a burst.
+const BURST_READS: usize = 8;
+/// The possible durations of a burst. They approximate the latency of a write between near and between distant nodes, so that the
+/// reads overlap each other and the write.
+const BURST_DURATIONS_US: [u64; 3] = [4_000, 20_000, 100_000];
 
-/// Runs client `number` until `stop`. Equal seeds wish for the same, as long as they are answered the same.
+/// Runs client `number` until `stop` is cancelled. The same seed and the same responses produce the same requests.
 pub async fn client(
     number: u32,
     mix: Mix,
@@ -44,7 +44,7 @@ pub async fn client(
         mix,
         rng: SmallRng::seed_from_u64(seed),
         known: Known::default(),
-        wishes: 0,
+        requests: 0,
         groups: None,
         caller: Caller {
             api,
@@ -69,27 +69,27 @@ struct Client {
     mix: Mix,
     rng: SmallRng,
     known: Known,
-    wishes: u32,
+    requests: u32,
     groups: Option<TargetGroups>,
     caller: Caller,
 }
 
 impl Client {
-    /// The first wish of the first client is the cluster that agents register in.
+    /// Client 0 starts by creating the cluster that agents register in.
     async fn begin(&mut self, stop: &CancellationToken) {
         if self.number == 0 {
-            let wish = Wish {
+            let request = Request {
                 operation: "CreateCluster",
                 body: json!({ "clusterName": "default" }),
-                is_repeatable: true,
+                is_idempotent: true,
             };
-            self.pursue(wish, "first", stop).await;
+            self.send_with_retries(request, "first", stop).await;
         }
     }
 
     async fn next(&mut self, stop: &CancellationToken) {
-        self.wishes += 1;
-        let mark = format!("w{}-{}", self.number, self.wishes);
+        self.requests += 1;
+        let mark = format!("w{}-{}", self.number, self.requests);
         if self.groups.is_none()
             && self
                 .mix
@@ -100,68 +100,68 @@ impl Client {
             let node = *pick(&mut self.rng, &self.caller.api.nodes());
             self.groups = TargetGroups::create(&*self.caller.api, self.number, node).await;
         }
-        let Some(mut wish) = self.wish(&mark) else {
+        let Some(mut request) = self.request(&mark) else {
             return;
         };
         self.groups
             .iter()
-            .for_each(|groups| groups.attach(&mut wish));
-        if self.rng.random_ratio(1, WATCHED_ONE_IN) {
-            let watching = self.watch(&mark);
-            tokio::join!(watching, self.pursue(wish, &mark, stop));
+            .for_each(|groups| groups.attach(&mut request));
+        if self.rng.random_ratio(1, READ_BURST_ONE_IN) {
+            let burst = self.read_burst(&mark);
+            tokio::join!(burst, self.send_with_retries(request, &mark, stop));
         } else {
-            self.pursue(wish, &mark, stop).await;
+            self.send_with_retries(request, &mark, stop).await;
         }
     }
 
-    /// Asks one node the same several times within moments, as many eyes do that watch what comes of a call.
-    fn watch(&mut self, mark: &str) -> impl Future<Output = ()> + use<> {
-        let wish = self.wishing(mark).make(Kind::DescribeClusters);
+    /// Sends the same read to one node several times in quick succession, like many clients that poll for the result of a call.
+    fn read_burst(&mut self, mark: &str) -> impl Future<Output = ()> + use<> {
+        let request = self.generator(mark).make(Kind::DescribeClusters);
         let node = *pick(&mut self.rng, &self.caller.api.nodes());
-        let patience = self.mix.patience(&mut self.rng);
-        let within_us = *pick(&mut self.rng, &LOOKS_US);
-        let look = wish.map(|wish| self.call(&wish, node, patience));
-        let looks: Vec<_> = std::iter::repeat_n(look, LOOKS)
+        let time_limit = self.mix.time_limit(&mut self.rng);
+        let within_us = *pick(&mut self.rng, &BURST_DURATIONS_US);
+        let read = request.map(|request| self.call(&request, node, time_limit));
+        let reads: Vec<_> = std::iter::repeat_n(read, BURST_READS)
             .flatten()
             .map(|call| (self.rng.random_range(0..=within_us), call))
             .collect();
         let (caller, mark) = (self.caller.clone(), mark.to_owned());
         async move {
-            let looks = looks.into_iter().map(async |(after_us, call)| {
+            let reads = reads.into_iter().map(async |(after_us, call)| {
                 sleep(Duration::from_micros(after_us)).await;
                 caller.call(call, &mark).await
             });
-            join_all(looks).await;
+            join_all(reads).await;
         }
     }
 
-    fn call(&self, wish: &Wish, node: NodeId, patience: Duration) -> Call {
+    fn call(&self, request: &Request, node: NodeId, time_limit: Duration) -> Call {
         Call {
             client: self.number,
             node,
             service: "ecs",
-            operation: wish.operation,
-            body: wish.body.clone(),
-            patience,
+            operation: request.operation,
+            body: request.body.clone(),
+            time_limit,
         }
     }
 
-    /// The next wish: about services now and then, in a world that has them.
-    fn wish(&mut self, mark: &str) -> Option<Wish> {
+    /// Generates the next request. If the plan has services, some requests concern services.
+    fn request(&mut self, mark: &str) -> Option<Request> {
         let services = self.mix.services.as_ref();
         let services = services.filter(|one| self.rng.random_ratio(1, one.one_in.max(1)));
         let Some(services) = services else {
             let kind = self.mix.kind(&mut self.rng);
-            return self.wishing(mark).make(kind).map(Wish::with_network);
+            return self.generator(mark).make(kind).map(Request::with_network);
         };
         let kind = services.kind(&mut self.rng);
-        self.wishing(mark)
-            .make_of_services(kind)
-            .map(Wish::with_network)
+        self.generator(mark)
+            .make_service_request(kind)
+            .map(Request::with_network)
     }
 
-    fn wishing<'a>(&'a mut self, mark: &'a str) -> Wishing<'a> {
-        Wishing {
+    fn generator<'a>(&'a mut self, mark: &'a str) -> RequestGenerator<'a> {
+        RequestGenerator {
             mix: &self.mix,
             rng: &mut self.rng,
             known: &self.known,
@@ -169,12 +169,12 @@ impl Client {
         }
     }
 
-    /// Tries until there is an answer that says what came of it. What is not repeatable is tried once; whether it was carried out stays open.
-    async fn pursue(&mut self, wish: Wish, mark: &str, stop: &CancellationToken) {
-        if wish.body["clientToken"].is_string() {
-            self.known.tokens.add(wish.body.clone());
+    /// Retries a request until a response gives its outcome. A request that is not idempotent is sent once, so its outcome may stay unknown.
+    async fn send_with_retries(&mut self, request: Request, mark: &str, stop: &CancellationToken) {
+        if request.body["clientToken"].is_string() {
+            self.known.tokens.add(request.body.clone());
         }
-        let tries = if wish.is_repeatable {
+        let tries = if request.is_idempotent {
             self.mix.tries
         } else {
             1
@@ -182,12 +182,12 @@ impl Client {
         let nodes = self.caller.api.nodes();
         for _ in 0..tries {
             let node = *pick(&mut self.rng, &nodes);
-            let patience = self.mix.patience(&mut self.rng);
-            let call = self.call(&wish, node, patience);
+            let time_limit = self.mix.time_limit(&mut self.rng);
+            let call = self.call(&request, node, time_limit);
             let answer = self.caller.call(call, mark).await;
             if let Some(answer) = answer.filter(|answer| answer.status < 500) {
                 if answer.status == 200 {
-                    let cluster = wish.body["cluster"].as_str().unwrap_or("default");
+                    let cluster = request.body["cluster"].as_str().unwrap_or("default");
                     self.known.learn(cluster, &answer.body);
                 }
                 return;
@@ -203,7 +203,7 @@ impl Client {
     }
 }
 
-/// Calls nodes, and writes down what came of it.
+/// Calls nodes, and records each call and its outcome in the history and the trace.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) api: Arc<dyn Api>,
@@ -248,7 +248,7 @@ impl Caller {
     }
 }
 
-/// An outcome in a line that can be read, and that differs where outcomes differ.
+/// Formats an outcome as one line for the trace. Different outcomes give different lines.
 fn brief(outcome: &Outcome) -> String {
     match outcome {
         Outcome::NotSent => "not sent".to_owned(),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_unknown_outcome_is_tried_again_with_the_same_token_under_the_same_wish() {
+    async fn an_unknown_outcome_is_tried_again_with_the_same_token_under_the_same_request() {
         let calls = calls(&run(7).await.events());
         let with_token: Vec<_> = calls
             .iter()

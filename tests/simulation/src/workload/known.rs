@@ -1,4 +1,4 @@
-//! What one client knows: what it was told in answers, newest last.
+//! The resources that one client has seen in responses, and can therefore name in later requests.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -6,40 +6,40 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 
-/// Of each kind, so many are remembered: enough to meet again what others do something with at the same time.
+/// How many resources of each kind a client remembers. This is enough for concurrent clients to act on the same resources.
 const KEPT: usize = 24;
 
-/// What one client knows.
+/// The resources that one client has seen recently.
 #[derive(Default)]
 pub(super) struct Known {
-    /// Cluster and id.
-    pub(super) tasks: Memory<(String, String)>,
-    /// `family:revision`.
-    pub(super) definitions: Memory<String>,
-    /// Cluster and id.
-    pub(super) instances: Memory<(String, String)>,
-    /// Cluster and name.
-    pub(super) services: Memory<(String, String)>,
+    /// Tasks, as cluster and id.
+    pub(super) tasks: Recent<(String, String)>,
+    /// Task definitions, as `family:revision`.
+    pub(super) definitions: Recent<String>,
+    /// Instances, as cluster and id.
+    pub(super) instances: Recent<(String, String)>,
+    /// Services, as cluster and name.
+    pub(super) services: Recent<(String, String)>,
     /// ARNs of service deployments.
-    pub(super) deployments: Memory<String>,
+    pub(super) deployments: Recent<String>,
     /// ARNs of service revisions.
-    pub(super) revisions: Memory<String>,
-    /// Hooks at which a service deployment waits: its ARN and the hook's id.
-    pub(super) hooks: Memory<(String, String)>,
-    /// RunTasks with a token, as they were sent.
-    pub(super) tokens: Memory<Value>,
+    pub(super) revisions: Recent<String>,
+    /// Hooks that await an action, as deployment ARN and hook id.
+    pub(super) hooks: Recent<(String, String)>,
+    /// The bodies of earlier `RunTask` requests that had a client token.
+    pub(super) tokens: Recent<Value>,
 }
 
-/// The newest of what was learnt, each once.
-pub(super) struct Memory<T>(VecDeque<T>);
+/// The most recent distinct values, newest last.
+pub(super) struct Recent<T>(VecDeque<T>);
 
-impl<T> Default for Memory<T> {
+impl<T> Default for Recent<T> {
     fn default() -> Self {
         Self(VecDeque::new())
     }
 }
 
-impl<T: PartialEq + Clone> Memory<T> {
+impl<T: PartialEq + Clone> Recent<T> {
     pub(super) fn add(&mut self, one: T) {
         if self.0.contains(&one) {
             return;
@@ -50,13 +50,13 @@ impl<T: PartialEq + Clone> Memory<T> {
         self.0.push_back(one);
     }
 
-    /// One of them.
+    /// Picks a random value, if there is any.
     pub(super) fn pick(&self, rng: &mut SmallRng) -> Option<T> {
         let place = (!self.0.is_empty()).then(|| rng.random_range(0..self.0.len()));
         place.and_then(|place| self.0.get(place)).cloned()
     }
 
-    /// Some of them, each once.
+    /// Picks up to `most` distinct random values.
     pub(super) fn some(&self, rng: &mut SmallRng, most: usize) -> Vec<T> {
         let count = rng.random_range(1..=most);
         let places: BTreeSet<usize> = (0..count)
@@ -71,7 +71,7 @@ impl<T: PartialEq + Clone> Memory<T> {
 }
 
 impl Known {
-    /// Learns from an output.
+    /// Remembers the resources that a response names.
     pub(super) fn learn(&mut self, cluster: &str, output: &Value) {
         let list = |member: &str| output[member].as_array().cloned().unwrap_or_default();
         let parts = |arns: Vec<Value>| {

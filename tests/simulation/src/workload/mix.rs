@@ -1,4 +1,4 @@
-//! What clients are like in one run: how busy, how patient, and what they like to do.
+//! The workload parameters of a run: the clients' request rate, their timeouts, and the frequency of each operation.
 
 use std::time::Duration;
 
@@ -6,47 +6,48 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use serde::{Deserialize, Serialize};
 
+use super::request::Kind;
 use super::service_mix::ServiceMix;
-use super::wish::Kind;
 
-/// One in so many wishes follows the last at once.
+/// One in this many requests follows the previous request without a pause.
 const AT_ONCE_ONE_IN: u32 = 4;
 
-/// What clients are like in one run. All numbers can be made smaller by hand.
+/// The workload parameters that all clients share. Any number can be reduced by hand to simplify a plan.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Mix {
-    /// Between the end of one wish and the next, on average.
+    /// The average pause between two requests.
     pub pause_ms: u64,
-    /// How long a client waits for an answer, at least and at most.
-    pub patience_ms: (u64, u64),
-    /// How often one wish is tried.
+    /// The minimum and maximum timeout of a call.
+    #[serde(rename = "patience-ms")]
+    pub timeout_ms: (u64, u64),
+    /// The maximum number of attempts for one request.
     pub tries: u32,
-    /// One in so many wishes repeats a token that was used before, half of them with other parameters.
+    /// One in this many `RunTask` requests reuses an earlier client token, half of the time with different parameters.
     pub token_again_one_in: u32,
-    /// How many clusters, families there are.
+    /// How many cluster names are used besides `default`.
     pub clusters: u32,
     /// How many families of task definitions there are.
     pub families: u32,
-    /// Tasks of one RunTask, at most.
+    /// The maximum `count` of a `RunTask` request.
     pub count: u32,
-    /// How often each kind of wish is drawn, against the others.
+    /// The relative frequency of each kind of request.
     pub weights: Vec<(Kind, u32)>,
-    /// The images of containers; an image is what a container does.
+    /// The container images to use. An image's name determines how the simulated container behaves.
     pub images: Vec<String>,
-    /// One in so many tasks and services is for a capacity provider; 0: none.
+    /// One in this many tasks and services uses a capacity provider. 0 disables capacity providers.
     #[serde(default)]
     pub provided_one_in: u32,
-    /// What they do with services; a world may be without.
+    /// The service workload, or `None` if the plan has no services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub services: Option<ServiceMix>,
 }
 
 impl Mix {
-    /// What clients are like, as `rng` decides. Some runs mostly write, some mostly read, and some never do this or that at all.
+    /// Generates random parameters. Some runs mostly write, some mostly read, and some omit certain operations entirely.
     #[must_use]
     pub fn draw(rng: &mut SmallRng) -> Self {
-        let patience_ms = rng.random_range(300..=3000);
+        let timeout_ms = rng.random_range(300..=3000);
         let images = [
             "run",
             "sick:900",
@@ -65,7 +66,7 @@ impl Mix {
         images.push("run".to_owned());
         Self {
             pause_ms: *pick(rng, &[150, 300, 600, 1200]),
-            patience_ms: (patience_ms, patience_ms * rng.random_range(1..=4)),
+            timeout_ms: (timeout_ms, timeout_ms * rng.random_range(1..=4)),
             tries: rng.random_range(2..=6),
             token_again_one_in: *pick(rng, &[4, 10, 50]),
             clusters: rng.random_range(1..=3),
@@ -78,7 +79,7 @@ impl Mix {
         }
     }
 
-    /// How long to pause before the next wish: now and then not at all, since calls that meet are what breaks things.
+    /// Picks the pause before the next request. It is sometimes zero, because closely spaced calls expose races.
     pub(super) fn pause(&self, rng: &mut SmallRng) -> Duration {
         if rng.random_ratio(1, AT_ONCE_ONE_IN) {
             return Duration::ZERO;
@@ -87,12 +88,12 @@ impl Mix {
         Duration::from_micros(rng.random_range(0..=longest / u64::from(AT_ONCE_ONE_IN - 1)))
     }
 
-    /// How long to wait for an answer.
-    pub(super) fn patience(&self, rng: &mut SmallRng) -> Duration {
-        Duration::from_millis(rng.random_range(self.patience_ms.0..=self.patience_ms.1))
+    /// Picks the timeout of a call.
+    pub(super) fn time_limit(&self, rng: &mut SmallRng) -> Duration {
+        Duration::from_millis(rng.random_range(self.timeout_ms.0..=self.timeout_ms.1))
     }
 
-    /// What to do next.
+    /// Picks the kind of the next request by weight.
     pub(super) fn kind(&self, rng: &mut SmallRng) -> Kind {
         let total: u32 = self.weights.iter().map(|(_, weight)| weight).sum();
         let mut left = rng.random_range(0..total.max(1));
@@ -106,7 +107,7 @@ impl Mix {
     }
 }
 
-/// Each kind as often as usual, twice as often, or never; tasks are always started, or nothing else would happen.
+/// Multiplies each default weight by 0, 1 or 2. Registering and running tasks are never disabled, because everything else depends on them.
 fn weights(rng: &mut SmallRng) -> Vec<(Kind, u32)> {
     let drawn = Kind::ALL.iter().map(|(kind, weight)| {
         let times = match kind {
@@ -118,7 +119,7 @@ fn weights(rng: &mut SmallRng) -> Vec<(Kind, u32)> {
     drawn.collect()
 }
 
-/// One of `choices`.
+/// Picks a random element of `choices`.
 pub(super) fn pick<'a, T>(rng: &mut SmallRng, choices: &'a [T]) -> &'a T {
     &choices[rng.random_range(0..choices.len())]
 }

@@ -1,26 +1,27 @@
-//! What clients do: operations of ECS with inputs that a seed decides, at nodes that a seed decides, tried again with the same token
-//! when the outcome is unknown.
+//! The clients' workload: random ECS requests to random nodes. A request with an unknown outcome is retried with the same client token.
 //!
-//! Every wish is marked, so that what came of it can be counted: `startedBy` names the wish behind a task, the tag `attempt` the call behind a
-//! revision. Clients tell each other nothing; they find what others made by listing it.
+//! Each request has a unique *mark*, so that its effects can be counted. Tasks carry the mark in `startedBy`, and task definition
+//! revisions carry it in the tag `attempt`. Clients share no state, and discover each other's resources by listing them.
 
 mod application;
 mod balancer;
 mod client;
+pub mod controllers;
 mod known;
-mod look;
 mod mix;
+mod read_back;
+mod request;
 mod schedules;
 mod service_mix;
-mod service_wish;
+mod service_request;
 pub(crate) mod setup;
-pub mod upkeep;
-mod wish;
 
 pub use application::{DATABASE, FORCED, VOLUME, create_application, move_volumes};
 pub use client::client;
-pub use look::last_look;
 pub use mix::Mix;
+pub use read_back::read_back_all;
+pub use request::Kind;
 pub use schedules::create_schedules;
 pub use service_mix::{ServiceKind, ServiceMix};
-pub use wish::Kind;
+#[doc(hidden)]
+pub use {controllers as upkeep, read_back_all as last_look};

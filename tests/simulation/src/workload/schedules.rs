@@ -9,10 +9,10 @@ use crate::world::clocks::BEGINNING_MS;
 
 const ARN: &str = "arn:aws:ecs:us-east-1:000000000000";
 
-/// Creates them, with their role and definition.
+/// Creates the schedules and the event rule, with their IAM role and task definition.
 ///
 /// # Errors
-/// The call that failed.
+/// Describes the call that failed.
 pub async fn create_schedules(api: &dyn Api, schedules: Schedules) -> Result<(), String> {
     if schedules.count == 0 {
         return Ok(());
@@ -45,7 +45,7 @@ pub async fn create_schedules(api: &dyn Api, schedules: Schedules) -> Result<(),
     create_rule(api).await
 }
 
-/// Each of its tasks has the ARN of the stopped task in its overrides.
+/// Creates a rule that starts a task whenever a watched task stops. The new task has the stopped task's ARN in its overrides.
 async fn create_rule(api: &dyn Api) -> Result<(), String> {
     let started_by = WATCHED_BY_RULE.map(|prefix| json!({"prefix": prefix}));
     let pattern = json!({"detail": {"lastStatus": ["STOPPED"], "startedBy": started_by}});

@@ -1,4 +1,4 @@
-//! What clients are like in a world with services: how many there are, what they ask for, and how often.
+//! The workload parameters for services: how many services exist, how they are configured, and the frequency of each operation.
 
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use super::mix::pick;
 
-/// What a client can wish for around services.
+/// The kinds of request that concern services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceKind {
-    /// RegisterTaskDefinition of something that serves, mostly with a health check.
+    /// `RegisterTaskDefinition` for a long-running container, usually with a health check.
     Register,
     /// CreateService.
     Create,
-    /// UpdateService: scaled, deployed, forced, otherwise bounded.
+    /// `UpdateService`, which scales, deploys, forces a deployment or changes the deployment configuration.
     Update,
     /// DeleteService.
     Delete,
@@ -22,9 +22,9 @@ pub enum ServiceKind {
     Describe,
     /// ListServices.
     List,
-    /// ListTasks of a service, so that the next StopTask may hit one.
+    /// `ListTasks` for a service, so that a later `StopTask` may pick a service task.
     ListTasks,
-    /// UpdateContainerInstancesState, both ways.
+    /// `UpdateContainerInstancesState`, to DRAINING or to ACTIVE.
     SetState,
     /// PutAttributes.
     PutAttributes,
@@ -49,7 +49,7 @@ pub enum ServiceKind {
 }
 
 impl ServiceKind {
-    /// All kinds, and how often each is usual.
+    /// Every kind with its default weight.
     pub(super) const ALL: [(Self, u32); 18] = [
         (Self::Register, 12),
         (Self::Create, 12),
@@ -72,31 +72,33 @@ impl ServiceKind {
     ];
 }
 
-/// What clients are like around services. All numbers can be made smaller by hand.
+/// The parameters of the service workload. Any number can be reduced by hand to simplify a plan.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ServiceMix {
-    /// One in so many wishes is about services.
+    /// One in this many requests is about services.
     pub one_in: u32,
-    /// How many names of services there are in a cluster.
+    /// How many service names are used in each cluster.
     pub names: u32,
-    /// How many families of task definitions that serve.
+    /// How many task definition families are used for services.
     pub families: u32,
-    /// Tasks that a service wants, at most.
+    /// The maximum desired count.
     pub desired: u32,
-    /// One in so many services is a DAEMON.
+    /// One in this many services is a DAEMON.
     pub daemon_one_in: u32,
-    /// One in so many services has a constraint, or a strategy of its own.
+    /// One in this many services has a placement constraint or a placement strategy.
     pub rule_one_in: u32,
-    /// One in so many services has a PAUSE hook.
+    /// One in this many services has a PAUSE hook.
     pub hook_one_in: u32,
-    /// Minimum and maximum healthy percent that are asked for.
+    /// The pairs of `minimumHealthyPercent` and `maximumPercent` to choose from.
     pub percents: Vec<(u32, u32)>,
-    /// One in so many definitions has an image of `ill`.
-    pub ill_one_in: u32,
-    /// Images whose tasks do not live, or not well.
-    pub ill: Vec<String>,
-    /// How often each kind of wish is drawn, against the others.
+    /// One in this many task definitions uses a failing image.
+    #[serde(rename = "ill-one-in")]
+    pub failing_one_in: u32,
+    /// The images whose containers fail to start, exit or become unhealthy.
+    #[serde(rename = "ill")]
+    pub failing_images: Vec<String>,
+    /// The relative frequency of each kind of request.
     pub weights: Vec<(ServiceKind, u32)>,
     /// Services are behind a load balancer.
     #[serde(default)]
@@ -104,10 +106,10 @@ pub struct ServiceMix {
 }
 
 impl ServiceMix {
-    /// What clients are like, as `rng` decides.
+    /// Generates random parameters.
     #[must_use]
     pub fn draw(rng: &mut SmallRng) -> Self {
-        let ill = [
+        let failing_images = [
             "sick:900",
             "sick:4000",
             "job:400:0",
@@ -129,9 +131,9 @@ impl ServiceMix {
             .filter(|_| rng.random_ratio(1, 2))
             .collect();
         kept.push((50, 150));
-        let ill = ill.iter().filter(|_| rng.random_ratio(1, 3));
+        let failing_images = failing_images.iter().filter(|_| rng.random_ratio(1, 3));
         Self {
-            ill: ill.map(|image| (*image).to_owned()).collect(),
+            failing_images: failing_images.map(|image| (*image).to_owned()).collect(),
             one_in: *pick(rng, &[2, 2, 3]),
             names: rng.random_range(1..=4),
             families: rng.random_range(1..=2),
@@ -140,13 +142,13 @@ impl ServiceMix {
             rule_one_in: *pick(rng, &[2, 4, 50]),
             hook_one_in: *pick(rng, &[4, 50]),
             percents: kept,
-            ill_one_in: *pick(rng, &[3, 8]),
+            failing_one_in: *pick(rng, &[3, 8]),
             weights: weights(rng),
             is_balanced: rng.random_ratio(1, 2),
         }
     }
 
-    /// What to do next.
+    /// Picks the kind of the next request by weight.
     pub(super) fn kind(&self, rng: &mut SmallRng) -> ServiceKind {
         let total: u32 = self.weights.iter().map(|(_, weight)| weight).sum();
         let mut left = rng.random_range(0..total.max(1));
@@ -160,7 +162,7 @@ impl ServiceMix {
     }
 }
 
-/// Each kind as often as usual, twice as often, or never; services are always made and changed, or nothing else would happen.
+/// Multiplies each default weight by 0, 1 or 2. Register, create and update are never disabled, because everything else depends on them.
 fn weights(rng: &mut SmallRng) -> Vec<(ServiceKind, u32)> {
     let drawn = ServiceKind::ALL.iter().map(|(kind, weight)| {
         let times = match kind {

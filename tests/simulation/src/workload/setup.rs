@@ -8,7 +8,7 @@ use crate::api::{Api, Call, Outcome};
 
 const TRIES: usize = 5;
 
-/// The response.
+/// Calls the first node until the call succeeds, at most [`TRIES`] times. Returns the response body, or describes the last failure.
 pub(crate) async fn call(
     api: &dyn Api,
     service: &'static str,
@@ -24,7 +24,7 @@ pub(crate) async fn call(
                 service,
                 operation,
                 body: body.clone(),
-                patience: Duration::from_secs(5),
+                time_limit: Duration::from_secs(5),
             })
             .await;
         if let Outcome::Answered(answer) = &last

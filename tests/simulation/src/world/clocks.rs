@@ -1,14 +1,14 @@
-//! Wall clocks: one for each machine, each wrong in its own way, and each may jump. Elapsed time is the runtime's and the same for all.
+//! Simulated wall clocks. Each machine's clock has its own offset and may jump. Monotonic time comes from tokio and is the same everywhere.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use tokio::time::Instant;
 
-/// What the right time is when a run begins, in Unix milliseconds: 2026-11-22.
+/// The true time at the start of every run, in Unix milliseconds: 2026-11-22.
 pub const BEGINNING_MS: i64 = 1_795_305_600_000;
 
-/// The wall clock of one machine. Clones are the same clock.
+/// A shared handle to one machine's wall clock.
 #[derive(Clone, Debug)]
 pub struct WallClock {
     began: Instant,
@@ -16,7 +16,7 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// A clock in a run that begins now.
+    /// Creates a clock that starts at [`BEGINNING_MS`] plus the given offset.
     #[must_use]
     pub fn new(wrong_by_ms: i64) -> Self {
         Self {
@@ -25,7 +25,7 @@ impl WallClock {
         }
     }
 
-    /// What it shows, in Unix milliseconds.
+    /// The clock's current reading, in Unix milliseconds.
     #[must_use]
     pub fn wall_ms(&self) -> u64 {
         let elapsed = i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX);
@@ -33,12 +33,12 @@ impl WallClock {
         u64::try_from(wall).unwrap_or_default()
     }
 
-    /// It jumps, forwards or backwards.
+    /// Moves the clock forwards or backwards.
     pub fn jump(&self, by_ms: i64) {
         self.wrong_by_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// It is set right.
+    /// Resets the clock's offset to zero.
     pub fn set_right(&self) {
         self.wrong_by_ms.store(0, Ordering::Relaxed);
     }

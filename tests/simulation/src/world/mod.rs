@@ -1,4 +1,4 @@
-//! What nodes and agents stand on: a network, disks, clocks and container runtimes that do what the seed decides.
+//! The simulated environment of nodes and agents: the network, disks, clocks and container runtimes. The seed determines their behaviour.
 
 pub mod clocks;
 pub mod files;
@@ -10,7 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-/// Where a process runs and messages come from and go to.
+/// A location on the simulated network, where a process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Place {
@@ -32,19 +32,20 @@ impl fmt::Display for Place {
     }
 }
 
-/// One life of a process, from its start to its end. Nothing that a dead process still does reaches anybody: its messages are not
-/// sent and its disk does not answer. Clones are the same life.
+/// A shared handle to one execution of a process, from its start to its exit or crash.
+///
+/// Tasks of an ended incarnation may still run, but they have no effect: their messages are dropped and their disk operations fail.
 #[derive(Clone, Debug)]
-pub struct Life {
-    /// Where it runs.
+pub struct Incarnation {
+    /// Where the process runs.
     pub place: Place,
-    /// Counts the lives at this place, from 1.
+    /// Counts the process's starts at this place, from 1.
     pub number: u32,
     ended: CancellationToken,
 }
 
-impl Life {
-    /// A life that begins.
+impl Incarnation {
+    /// Starts an incarnation.
     #[must_use]
     pub fn begin(place: Place, number: u32) -> Self {
         Self {
@@ -54,25 +55,28 @@ impl Life {
         }
     }
 
-    /// Ends it, now.
+    /// Ends the incarnation immediately.
     pub fn end(&self) {
         self.ended.cancel();
     }
 
-    /// Whether it has ended.
+    /// Whether the incarnation has ended.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.ended.is_cancelled()
     }
 
-    /// Waits for its end.
+    /// Waits until the incarnation ends.
     pub async fn over(&self) {
         self.ended.cancelled().await;
     }
 }
 
-impl fmt::Display for Life {
+impl fmt::Display for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.place, self.number)
     }
 }
+
+#[doc(hidden)]
+pub use Incarnation as Life;

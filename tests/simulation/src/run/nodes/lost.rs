@@ -1,12 +1,13 @@
-//! A node that was given up in a recovery starts again, as an enabled unit does after a power cut.
+//! Restarts a node that was abandoned in a disaster recovery, as systemd would after a power cut.
 //!
-//! Promises do not see it. They see what it would do to agents: tasks that stop, or that run without an assignment.
+//! The invariants do not observe this node. They observe any harm that it does through agents: tasks that stop, or that run
+//! without an assignment.
 
 use super::Node;
 use crate::world::Place;
 
 impl Node {
-    /// The id of any other lost node may be given out again, if the survivor had not heard of it.
+    /// Whether this is an initial node. Any other lost node's id may be reused, if the surviving node never learned of it.
     pub(in crate::run) fn is_founder(&self) -> bool {
         self.shared.token.is_none()
     }
@@ -15,15 +16,15 @@ impl Node {
         Place::Node(self.shared.id.0)
     }
 
-    /// Runs it until it stops by itself or the faults are over.
+    /// Runs the abandoned node until it exits or the faults end.
     pub(in crate::run) async fn return_from_the_old_cluster(self, cluster: super::Cluster) {
-        let (life, id) = (self.begin(), self.shared.id);
+        let (incarnation, id) = (self.begin(), self.shared.id);
         let run = async {
-            let consensus = match self.start(&life).await {
+            let consensus = match self.start(&incarnation).await {
                 Ok(consensus) => consensus,
                 Err(refusal) => return refusal.why,
             };
-            let _services = self.serve(&life, &consensus);
+            let _services = self.serve(&incarnation, &consensus);
             consensus.stopped().await.to_string()
         };
         let why = cluster
@@ -34,6 +35,6 @@ impl Node {
         cluster
             .trace()
             .note(format_args!("the lost n{id} ends: {why}"));
-        self.over(&life);
+        self.over(&incarnation);
     }
 }

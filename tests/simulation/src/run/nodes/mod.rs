@@ -1,5 +1,6 @@
-//! Keeps one node alive: starts it with what its disk holds, notices its end, however it comes, and starts it again.
+//! Supervises one node: starts it from its disk, and restarts it after it exits or crashes.
 
+mod exit;
 mod lost;
 pub(super) mod registry;
 
@@ -19,28 +20,29 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::breach;
+use self::exit::{Refusal, causes, may_return};
 use super::cluster::Cluster;
+use super::failure;
 use crate::moment::NodeView;
 use crate::plan::Plan;
 use crate::trace::{Event, Trace};
 use crate::world::clocks::WallClock;
 use crate::world::files::{Disk, Image};
 use crate::world::network::Network;
-use crate::world::{Life, Place};
+use crate::world::{Incarnation, Place};
 
-/// How long it takes until a node that ended by itself is started again, by whatever supervises it.
-const SUPERVISED: Duration = Duration::from_secs(1);
+/// The delay before a node that exited is restarted.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// How often nodes compare their states.
 const DIGEST_EVERY: Duration = Duration::from_secs(7);
-/// What a node says that meets what its program does not know.
-const ADVICE: &str = "start this node with the program that the other nodes run";
-/// And what one says that must not go on with its disk.
-const SPOILT: &str = "join the cluster again with a NEW node id";
-/// Where a node keeps all it has.
+/// Part of the error with which a node exits when its release is too old for the cluster's data.
+const NEEDS_UPGRADE: &str = "start this node with the program that the other nodes run";
+/// Part of the error with which a node refuses to start from a damaged disk.
+const NEEDS_REJOIN: &str = "join the cluster again with a NEW node id";
+/// The node's default data directory.
 const DIRECTORY: &str = "/quorate/consensus";
 
-/// One node, whether it runs or not. Clones are the same node.
+/// A shared handle to one node, which may be down.
 #[derive(Clone)]
 pub(super) struct Node {
     shared: Arc<Shared>,
@@ -48,43 +50,43 @@ pub(super) struct Node {
 
 struct Shared {
     id: NodeId,
-    /// What lets it in, if it did not found the cluster.
+    /// The join token, or `None` for an initial node.
     token: Option<Token>,
     config: ConsensusConfig,
     policy: Policy,
-    /// Set when it is first started.
+    /// Set when the node is first started.
     cluster: std::sync::OnceLock<Cluster>,
     disk: Disk,
     clock: WallClock,
     network: Network,
     trace: Trace,
-    now: Mutex<Now>,
-    /// From now on it is started without delay.
+    now: Mutex<SupervisorState>,
+    /// Cancelled when the faults end, which cuts any remaining downtime short.
     recovered: CancellationToken,
-    /// It may be started again.
+    /// Notified when a held node may start again.
     released: Notify,
 }
 
-/// What is the case now.
+/// The mutable state of the node's supervisor.
 #[derive(Default)]
-struct Now {
-    lives: u32,
-    life: Option<Life>,
+struct SupervisorState {
+    incarnations: u32,
+    incarnation: Option<Incarnation>,
     running: Option<Running>,
-    /// What the program knows that is started next, and whether there ever was one here that knew more.
-    program: StateVersion,
+    /// The highest state version that the installed release supports. `went_back` is set if that release was a downgrade.
+    version: StateVersion,
     went_back: bool,
-    /// How the present life is to end, once somebody has decided that.
+    /// How the current incarnation ends, if a fault has specified that.
     end: Option<End>,
-    /// It does not come back: it has no part in the cluster any more.
+    /// Whether the node has left the cluster permanently.
     is_gone: bool,
-    /// It is not started: somebody looks into its disk.
+    /// Whether the node is kept down so that the operator can work on its disk.
     is_held: bool,
-    /// Where it keeps all it has, if not in [`DIRECTORY`].
+    /// The data directory, if it is not [`DIRECTORY`].
     directory: Option<PathBuf>,
-    /// The term and the end of the log that it had, where its disk may hold less now.
+    /// The node's term and last log index before its disk was damaged.
     had: Option<(u64, u64)>,
-    /// The disk as the present life has mounted it.
+    /// The disk as the present incarnation has mounted it.
     files: Option<Arc<dyn quorate_raft::files::Files>>,
     registry: Option<Arc<quorate_server::registry::Registry>>,
 }
@@ -92,29 +94,29 @@ struct Now {
 struct Running {
     consensus: Consensus,
     gateway: Gateway,
-    /// Asks the keeper to stop the node in order.
+    /// Asks the supervisor to shut the node down gracefully.
     stop: CancellationToken,
 }
 
-/// How a life ends, and when the next begins.
+/// Whether an incarnation ends with a power loss, and how long the node then stays down.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End {
     pub(super) loses_power: bool,
     pub(super) down: Duration,
 }
 
-/// Why the keeper stopped waiting.
+/// Why an incarnation ended.
 enum Ended {
-    /// The life is over: power, or a kill.
+    /// The node lost power or was killed.
     Crash,
-    /// It stopped by itself.
-    ByItself(StopReason),
-    /// It was asked to stop.
-    InOrder,
+    /// The node exited by itself.
+    Exited(StopReason),
+    /// The node was asked to shut down.
+    Graceful,
 }
 
 impl Node {
-    /// A node on a new disk: one of the `members` that found the cluster, or one that comes later with a token.
+    /// Creates a node with an empty disk. It is one of the initial `members`, or it joins later with `token`.
     pub(super) fn new(
         plan: &Plan,
         id: NodeId,
@@ -131,7 +133,7 @@ impl Node {
         config.election = Duration::from_millis(shortest)..Duration::from_millis(longest);
         config.snapshot_every = plan.snapshot_every;
         config.entries_kept = plan.entries_kept;
-        // Several in each world: the usual time is longer than worlds are.
+        // The default interval is longer than a run, and each run should compare digests several times.
         config.digest_every = DIGEST_EVERY;
         let policy = Policy {
             silent_after_ms: plan.lost_after_ms / 2,
@@ -153,9 +155,9 @@ impl Node {
             clock,
             network: network.clone(),
             trace: trace.clone(),
-            now: Mutex::new(Now {
-                program: StateVersion::CURRENT,
-                ..Now::default()
+            now: Mutex::new(SupervisorState {
+                version: StateVersion::CURRENT,
+                ..SupervisorState::default()
             }),
             recovered: CancellationToken::new(),
             released: Notify::new(),
@@ -173,7 +175,7 @@ impl Node {
         &self.shared.clock
     }
 
-    /// Its consensus, while it runs.
+    /// The node's Raft handle, if it is running.
     pub(super) fn consensus(&self) -> Option<Consensus> {
         let now = self.shared.now.lock();
         now.running
@@ -181,26 +183,26 @@ impl Node {
             .map(|running| running.consensus.clone())
     }
 
-    /// Where clients' calls go, while it runs.
-    pub(super) fn way_in(&self) -> Option<(Life, Gateway)> {
+    /// The current incarnation and its API gateway, if the node is running.
+    pub(super) fn api_endpoint(&self) -> Option<(Incarnation, Gateway)> {
         let now = self.shared.now.lock();
         let running = now.running.as_ref()?;
-        Some((now.life.clone()?, running.gateway.clone()))
+        Some((now.incarnation.clone()?, running.gateway.clone()))
     }
 
-    /// What the program there knows.
-    pub(super) fn program(&self) -> StateVersion {
-        self.shared.now.lock().program
+    /// The highest state version that the installed release supports.
+    pub(super) fn version(&self) -> StateVersion {
+        self.shared.now.lock().version
     }
 
-    /// Puts another program in place, which runs from the next start on.
-    pub(super) fn install(&self, program: StateVersion) {
+    /// Installs another release, which takes effect at the next start.
+    pub(super) fn install(&self, version: StateVersion) {
         let mut now = self.shared.now.lock();
-        now.went_back = program < now.program || now.went_back && program == now.program;
-        now.program = program;
+        now.went_back = version < now.version || now.went_back && version == now.version;
+        now.version = version;
     }
 
-    /// Whether it has left for good.
+    /// Whether the node has left the cluster permanently.
     pub(super) fn is_gone(&self) -> bool {
         self.shared.now.lock().is_gone
     }
@@ -210,22 +212,22 @@ impl Node {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    /// What an operator needs who looks into its disk while it is down.
-    pub(super) fn look_into(&self) -> ConsensusConfig {
+    /// Mounts the disk of a stopped node, and returns the configuration for inspecting it.
+    pub(super) fn offline_config(&self) -> ConsensusConfig {
         self.config(&self.begin())
     }
 
-    /// The machine is lost with all that is on it.
+    /// Marks the node and its disk as permanently lost.
     pub(super) fn abandon(&self) {
         self.shared.now.lock().is_gone = true;
     }
 
-    /// What the node has is in another directory from its next start on.
+    /// Changes the data directory for the next start.
     pub(super) fn move_to(&self, directory: PathBuf) {
         self.shared.now.lock().directory = Some(directory);
     }
 
-    /// Ends the present life, and lets no other begin until [`Node::release`].
+    /// Kills the node and keeps it down until [`Node::release`].
     pub(super) fn hold(&self) {
         self.shared.now.lock().is_held = true;
         self.crash(End {
@@ -234,34 +236,34 @@ impl Node {
         });
     }
 
-    /// Whether it is held and does not run.
+    /// Whether the node is held and has stopped.
     pub(super) fn is_down(&self) -> bool {
         let now = self.shared.now.lock();
-        now.is_held && now.life.is_none()
+        now.is_held && now.incarnation.is_none()
     }
 
-    /// Its disk is another from now on, and may hold less than it `had`: a term, and a log up to there.
+    /// Replaces the disk's contents with `image`. `had` is the node's previous term and last log index, which the image may lack.
     pub(super) fn put_back(&self, image: Image, had: (u64, u64)) {
         self.shared.disk.put_back(image);
         self.shared.now.lock().had = Some(had);
     }
 
-    /// It is started as ever.
+    /// Allows a held node to start again.
     pub(super) fn release(&self) {
         self.shared.now.lock().is_held = false;
         self.shared.released.notify_one();
     }
 
-    /// What promises see of it, while it runs. One whose disk holds less than it had is not to be seen before it has as much again: either the others bring
-    /// it up, or they refuse it.
+    /// A snapshot of the running node for the invariants. A node with a damaged disk is hidden until it regains its previous term and
+    /// log index. The other nodes either bring it up to date or reject it.
     pub(super) fn view(&self) -> Option<NodeView> {
         let mut now = self.shared.now.lock();
         let running = now.running.as_ref()?;
-        if now.life.as_ref()?.is_over() {
+        if now.incarnation.as_ref()?.is_over() {
             return None;
         }
         let view = NodeView {
-            life: now.lives,
+            incarnation: now.incarnations,
             state: running.consensus.state(),
             status: running.consensus.status(),
         };
@@ -273,27 +275,31 @@ impl Node {
         Some(view)
     }
 
-    /// Ends the present life without notice, if there is one.
+    /// Kills the current incarnation, if there is one.
     pub(super) fn crash(&self, end: End) {
         let mut now = self.shared.now.lock();
-        if let Some(life) = now.life.clone().filter(|life| !life.is_over()) {
+        if let Some(incarnation) = now
+            .incarnation
+            .clone()
+            .filter(|incarnation| !incarnation.is_over())
+        {
             now.end = Some(end);
-            life.end();
+            incarnation.end();
         }
     }
 
-    /// Says how the present life ends, should something else end it.
+    /// Sets the power loss and downtime that apply if something else ends the current incarnation.
     pub(super) fn prepare(&self, end: End) {
         self.shared.now.lock().end = Some(end);
     }
 
-    /// Stops the node in order; it is started again after that.
+    /// Shuts the node down gracefully, and restarts it after `down`.
     pub(super) fn restart(&self, down: Duration) {
         let mut now = self.shared.now.lock();
-        // One that is still starting has nothing to stop in order.
-        match (&now.running, &now.life) {
+        // A node that is still starting has nothing to shut down, so it is killed.
+        match (&now.running, &now.incarnation) {
             (Some(running), _) => running.stop.cancel(),
-            (None, Some(life)) => life.end(),
+            (None, Some(incarnation)) => incarnation.end(),
             (None, None) => return,
         }
         now.end = Some(End {
@@ -302,7 +308,7 @@ impl Node {
         });
     }
 
-    /// Nothing is wrong with it any more, and it is started at once if it is down.
+    /// Clears the node's disk and clock faults, and restarts it promptly if it is down.
     pub(super) fn recover(&self) {
         self.shared.disk.repair();
         self.shared.clock.set_right();
@@ -310,12 +316,12 @@ impl Node {
         self.release();
     }
 
-    /// Keeps the node alive until the run ends, or until it may not come back.
-    pub(super) async fn keep(self, cluster: Cluster) {
+    /// Runs and restarts the node until the run ends or the node leaves permanently.
+    pub(super) async fn supervise(self, cluster: Cluster) {
         self.shared.cluster.get_or_init(|| cluster.clone());
         while !self.is_gone() {
-            let life = self.begin();
-            let end = match self.live(&life, &cluster).await {
+            let incarnation = self.begin();
+            let end = match self.run_once(&incarnation, &cluster).await {
                 Some(end) => end,
                 None => {
                     self.shared.now.lock().is_gone = true;
@@ -327,8 +333,8 @@ impl Node {
             }
             let down = sleep(end.down);
             tokio::select! {
-                // A node that cannot start is not tried again without a pause either.
-                () = self.shared.recovered.cancelled() => sleep(SUPERVISED.min(end.down)).await,
+                // Still pause, so that a node that cannot start is not retried in a busy loop.
+                () = self.shared.recovered.cancelled() => sleep(RESTART_DELAY.min(end.down)).await,
                 () = down => {}
             }
             while self.shared.now.lock().is_held {
@@ -337,101 +343,105 @@ impl Node {
         }
     }
 
-    fn begin(&self) -> Life {
+    fn begin(&self) -> Incarnation {
         let mut now = self.shared.now.lock();
-        now.lives += 1;
+        now.incarnations += 1;
         now.end = None;
-        let life = Life::begin(Place::Node(self.shared.id.0), now.lives);
-        now.life = Some(life.clone());
-        life
+        let incarnation = Incarnation::begin(Place::Node(self.shared.id.0), now.incarnations);
+        now.incarnation = Some(incarnation.clone());
+        incarnation
     }
 
-    /// One life from its start to its end; nothing if it must stay the last.
-    async fn live(&self, life: &Life, cluster: &Cluster) -> Option<End> {
+    /// Runs one incarnation to its end. Returns `None` if the node must not be restarted.
+    async fn run_once(&self, incarnation: &Incarnation, cluster: &Cluster) -> Option<End> {
         let (shared, node) = (&self.shared, self.shared.id);
         let started = tokio::select! {
             biased;
-            () = life.over() => None,
-            started = self.start(life) => Some(started),
+            () = incarnation.over() => None,
+            started = self.start(incarnation) => Some(started),
         };
         let consensus = match started {
             Some(Ok(consensus)) => consensus,
-            Some(Err(failure)) if !life.is_over() => {
-                self.heed(&failure.why, cluster);
-                return self.refused(life, failure);
+            Some(Err(failure)) if !incarnation.is_over() => {
+                self.upgrade_if_needed(&failure.why, cluster);
+                return self.refused(incarnation, failure);
             }
-            Some(Err(_)) | None => return Some(self.crashed(life)),
+            Some(Err(_)) | None => return Some(self.crashed(incarnation)),
         };
-        let rooms = self.open(life, consensus.clone());
-        shared.trace.tell(Event::NodeStarted {
+        let services = self.open(incarnation, consensus.clone());
+        shared.trace.record(Event::NodeStarted {
             node,
-            life: life.number,
+            incarnation: incarnation.number,
         });
-        cluster.look();
-        tokio::spawn(follow(cluster.clone(), life.clone(), consensus.clone()));
+        cluster.check();
+        tokio::spawn(check_on_apply(
+            cluster.clone(),
+            incarnation.clone(),
+            consensus.clone(),
+        ));
         let stop = self.stop_token();
         let ended = tokio::select! {
             biased;
-            () = life.over() => Ended::Crash,
-            reason = consensus.stopped() => Ended::ByItself(reason),
-            () = stop.cancelled() => Ended::InOrder,
+            () = incarnation.over() => Ended::Crash,
+            reason = consensus.stopped() => Ended::Exited(reason),
+            () = stop.cancelled() => Ended::Graceful,
         };
         match ended {
             Ended::Crash => {
-                let end = self.crashed(life);
-                // Cut off from disk and network, what is left of it comes to its end without effect on anybody.
-                tokio::spawn(rooms.close());
+                let end = self.crashed(incarnation);
+                // The remaining tasks are cut off from the disk and the network, so their shutdown has no effect.
+                tokio::spawn(services.close());
                 Some(end)
             }
-            Ended::ByItself(reason) => {
+            Ended::Exited(reason) => {
                 let why = reason.to_string();
                 if matches!(reason, StopReason::Overruled(_)) {
-                    cluster.looking().tell(breach("durability", &why));
+                    cluster.monitor().fail(failure("durability", &why));
                 }
-                self.heed(&why, cluster);
-                shared.trace.tell(Event::NodeStopped {
+                self.upgrade_if_needed(&why, cluster);
+                shared.trace.record(Event::NodeStopped {
                     node,
-                    life: life.number,
+                    incarnation: incarnation.number,
                     why,
                 });
-                let end = self.over(life);
-                tokio::spawn(rooms.close());
+                let end = self.over(incarnation);
+                tokio::spawn(services.close());
                 may_return(&reason).then_some(end)
             }
-            Ended::InOrder => {
+            Ended::Graceful => {
                 tokio::select! {
                     biased;
-                    () = life.over() => {}
-                    () = rooms.close() => {}
+                    () = incarnation.over() => {}
+                    () = services.close() => {}
                 }
                 let why = "asked to".to_owned();
-                shared.trace.tell(Event::NodeStopped {
+                shared.trace.record(Event::NodeStopped {
                     node,
-                    life: life.number,
+                    incarnation: incarnation.number,
                     why,
                 });
-                Some(self.over(life))
+                Some(self.over(incarnation))
             }
         }
     }
 
-    /// Does what a node's last words ask for. A newer program is what only those may need that went back to an older one, or came with it: the others
-    /// wait for everybody.
-    fn heed(&self, why: &str, cluster: &Cluster) {
-        if !why.contains(ADVICE) {
+    /// Upgrades the node if its exit message asks for a newer release. Only a node that was downgraded or joined later may need that,
+    /// because the cluster waits for all its members before it raises the state version.
+    fn upgrade_if_needed(&self, why: &str, cluster: &Cluster) {
+        if !why.contains(NEEDS_UPGRADE) {
             return;
         }
         let may_need_it = self.shared.token.is_some() || self.shared.now.lock().went_back;
         if !may_need_it {
             let what = format!("n{} was left behind: {why}", self.shared.id);
-            cluster.looking().tell(breach("upgrade", &what));
+            cluster.monitor().fail(failure("upgrade", &what));
         }
         self.install(StateVersion::NEWEST);
     }
 
-    /// Starts what its disk holds; a node that comes with a token is let in before that.
-    async fn start(&self, life: &Life) -> Result<Consensus, Refusal> {
-        let config = self.config(life);
+    /// Starts Raft from the node's disk. A node with a token joins the cluster first.
+    async fn start(&self, incarnation: &Incarnation) -> Result<Consensus, Refusal> {
+        let config = self.config(incarnation);
         if let Some(token) = &self.shared.token {
             let arrived = quorate_server::arrive(&config, token, |_| Ok(())).await;
             arrived.map_err(|error| Refusal {
@@ -442,28 +452,28 @@ impl Node {
         let started = quorate_raft::start(config).await;
         started.map_err(|error| {
             let why = causes(&error);
-            let is_final = why.contains(SPOILT);
+            let is_final = why.contains(NEEDS_REJOIN);
             Refusal { is_final, why }
         })
     }
 
-    fn config(&self, life: &Life) -> ConsensusConfig {
+    fn config(&self, incarnation: &Incarnation) -> ConsensusConfig {
         let mut config = self.shared.config.clone();
         let now = self.shared.now.lock();
-        config.knows = now.program;
+        config.knows = now.version;
         if let Some(directory) = &now.directory {
             config.directory.clone_from(directory);
         }
         drop(now);
-        config.files = Arc::new(self.shared.disk.mount(life));
+        config.files = Arc::new(self.shared.disk.mount(incarnation));
         self.shared.now.lock().files = Some(Arc::clone(&config.files));
-        let (network, life) = (self.shared.network.clone(), life.clone());
-        config.connect = Connect::new(move |address| network.wire(&life, address));
+        let (network, incarnation) = (self.shared.network.clone(), incarnation.clone());
+        config.connect = Connect::new(move |address| network.wire(&incarnation, address));
         config
     }
 
-    fn open(&self, life: &Life, consensus: Consensus) -> NodeServices {
-        let services = self.serve(life, &consensus);
+    fn open(&self, incarnation: &Incarnation, consensus: Consensus) -> NodeServices {
+        let services = self.serve(incarnation, &consensus);
         self.shared.now.lock().running = Some(Running {
             consensus,
             gateway: services.gateway(),
@@ -472,29 +482,35 @@ impl Node {
         services
     }
 
-    fn serve(&self, life: &Life, consensus: &Consensus) -> NodeServices {
+    fn serve(&self, incarnation: &Incarnation, consensus: &Consensus) -> NodeServices {
         let shared = &self.shared;
-        let realm = ArnScope {
+        let scope = ArnScope {
             region: "us-east-1".into(),
             account: "000000000000".into(),
         };
-        let rooms = NodeServices::open_with(
+        let services = NodeServices::open_with(
             consensus.clone(),
-            realm,
+            scope,
             shared.policy,
             Arc::new(Keychain::new([7; 32])),
             |_| {
                 Arc::new(super::outside::Simulated::new(
-                    shared.cluster.get().expect("`keep` has set it").clone(),
+                    shared
+                        .cluster
+                        .get()
+                        .expect("`supervise` has set it")
+                        .clone(),
                 ))
             },
         );
-        self.open_registry(life, &rooms);
-        shared.network.serve(&self.address(), life, rooms.routes());
-        rooms
+        self.open_registry(incarnation, &services);
+        shared
+            .network
+            .serve(&self.address(), incarnation, services.routes());
+        services
     }
 
-    /// Where other nodes and agents reach it.
+    /// The address at which other nodes and agents reach this node.
     fn address(&self) -> String {
         let mut members = self.shared.config.members.iter();
         let me = members.find(|member| member.node == self.shared.id);
@@ -510,78 +526,58 @@ impl Node {
             .unwrap_or_default()
     }
 
-    fn crashed(&self, life: &Life) -> End {
-        let (node, life_number) = (self.shared.id, life.number);
-        self.shared.trace.tell(Event::NodeCrashed {
+    fn crashed(&self, incarnation: &Incarnation) -> End {
+        let (node, number) = (self.shared.id, incarnation.number);
+        self.shared.trace.record(Event::NodeCrashed {
             node,
-            life: life_number,
+            incarnation: number,
         });
-        self.over(life)
+        self.over(incarnation)
     }
 
-    /// A life is over: nothing of it is to be seen any more.
-    fn over(&self, life: &Life) -> End {
-        life.end();
-        self.shared.network.vanish(&self.address(), life);
+    /// Ends an incarnation and removes it from the network.
+    fn over(&self, incarnation: &Incarnation) -> End {
+        incarnation.end();
+        self.shared
+            .network
+            .stop_serving(&self.address(), incarnation);
         let mut now = self.shared.now.lock();
-        (now.life, now.running, now.registry) = (None, None, None);
+        (now.incarnation, now.running, now.registry) = (None, None, None);
         now.end.take().unwrap_or(End {
             loses_power: false,
-            down: SUPERVISED,
+            down: RESTART_DELAY,
         })
     }
 
-    /// It did not even start. A disk that failed may be better next time; a disk that holds too little will not.
-    fn refused(&self, life: &Life, Refusal { is_final, why }: Refusal) -> Option<End> {
+    /// Handles a failed start. The node is retried after a transient disk error, but not if its disk has lost data.
+    fn refused(
+        &self,
+        incarnation: &Incarnation,
+        Refusal { is_final, why }: Refusal,
+    ) -> Option<End> {
         let node = self.shared.id;
-        self.shared.trace.tell(Event::NodeStopped {
+        self.shared.trace.record(Event::NodeStopped {
             node,
-            life: life.number,
+            incarnation: incarnation.number,
             why,
         });
-        let end = self.over(life);
+        let end = self.over(incarnation);
         (!is_final).then_some(end)
     }
 }
 
-/// Why a node did not start.
-struct Refusal {
-    /// The others do not let it in, and never will, or its disk is not fit for it.
-    is_final: bool,
-    why: String,
-}
-
-/// Whether a node that stopped for this reason is started again. One that the others refuse stays out, and so does one that was replaced.
-fn may_return(reason: &StopReason) -> bool {
-    !matches!(
-        reason,
-        StopReason::Refused(_) | StopReason::Copy(_) | StopReason::Removed(_)
-    )
-}
-
-/// An error with everything behind it, in one line.
-fn causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
-}
-
-/// Looks whenever the node has applied something.
-async fn follow(cluster: Cluster, life: Life, consensus: Consensus) {
+/// Checks the invariants whenever the node applies entries.
+async fn check_on_apply(cluster: Cluster, incarnation: Incarnation, consensus: Consensus) {
     let mut applied = consensus.applied();
     loop {
         tokio::select! {
             biased;
-            () = life.over() => return,
+            () = incarnation.over() => return,
             changed = applied.changed() => {
                 if changed.is_err() {
                     return;
                 }
-                cluster.look();
+                cluster.check();
             }
         }
     }

@@ -12,8 +12,8 @@ use quorate_server::registry::Registry;
 use quorate_server::{Keychain, NodeServices};
 
 use super::Node;
-use crate::plan::Upkeep;
-use crate::world::Life;
+use crate::plan::Scenario;
+use crate::world::Incarnation;
 use crate::world::files::Disk;
 
 const BLOBS: &str = "/quorate/blobs";
@@ -39,29 +39,29 @@ fn settings(files: Arc<dyn Files>, connect: Connect) -> Settings {
 }
 
 impl Node {
-    pub(super) fn open_registry(&self, life: &Life, services: &NodeServices) {
+    pub(super) fn open_registry(&self, incarnation: &Incarnation, services: &NodeServices) {
         let has_images = self
             .shared
             .cluster
             .get()
-            .is_some_and(|it| it.plan().upkeep == Some(Upkeep::Images));
+            .is_some_and(|it| it.plan().scenario == Some(Scenario::Images));
         let Some(files) = self.shared.now.lock().files.clone().filter(|_| has_images) else {
             return;
         };
-        let (network, life) = (self.shared.network.clone(), life.clone());
+        let (network, incarnation) = (self.shared.network.clone(), incarnation.clone());
         let registry = services.open_registry(settings(
             files,
-            Connect::new(move |address| network.wire(&life, address)),
+            Connect::new(move |address| network.wire(&incarnation, address)),
         ));
         self.shared.now.lock().registry = Some(registry);
     }
 
-    pub(in crate::run) fn registry(&self) -> Option<(Life, Arc<Registry>)> {
+    pub(in crate::run) fn registry(&self) -> Option<(Incarnation, Arc<Registry>)> {
         let now = self.shared.now.lock();
-        now.life.clone().zip(now.registry.clone())
+        now.incarnation.clone().zip(now.registry.clone())
     }
 
-    /// Restores `state` beside the blobs that this node has now, on a copy of its disk and off the network.
+    /// Starts a single-node cluster from the backup `state`. It has no network, and runs on a copy of this node's disk with its current blobs.
     pub(in crate::run) async fn restore(
         &self,
         state: &State,
@@ -75,7 +75,7 @@ impl Node {
         config.members.retain(|member| member.node == id);
         (config.directory, config.files) = (
             "/quorate/restored".into(),
-            Arc::new(disk.mount(&Life::begin(self.place(), u32::MAX))),
+            Arc::new(disk.mount(&Incarnation::begin(self.place(), u32::MAX))),
         );
         config.connect = Connect::over(|_| async {
             Err::<tokio::io::DuplexStream, _>(std::io::ErrorKind::NotConnected.into())

@@ -1,14 +1,14 @@
-//! What files hold: what a program sees, what the disk keeps, and the writes that lie between the two.
+//! The contents of simulated files. Tracks which writes have been fsynced, so that a power loss can drop or tear the other writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-/// A device writes whole sectors; less than one is never torn.
+/// The unit in which the device writes, in bytes.
 const SECTOR: usize = 512;
 
-/// The number of a file, whatever its name.
+/// Identifies a file independently of its name.
 pub(super) type Inode = u64;
 
 /// All files, by number.
@@ -21,13 +21,13 @@ pub(super) struct Contents {
 /// One file.
 #[derive(Default)]
 pub(super) struct Content {
-    /// As programs see it.
-    seen: Vec<u8>,
-    /// What was done since the last sync, in order, with what it takes to undo it: what the disk keeps is what is seen without these.
-    unsynced: Vec<Done>,
-    /// As it is on the disk, where that can not be told from what is seen any more: after a sync that failed.
+    /// The bytes that a read returns, including unsynced writes.
+    visible: Vec<u8>,
+    /// The changes since the last fsync, in order. Undoing them yields the durable contents.
+    unsynced: Vec<UndoRecord>,
+    /// The durable contents after a failed fsync, when they can no longer be derived by undoing `unsynced`.
     diverged: Option<Vec<u8>>,
-    /// How many programs hold it open.
+    /// The number of open handles.
     handles: usize,
 }
 
@@ -36,27 +36,27 @@ enum Change {
     Length(usize),
 }
 
-/// A change, and what was there before.
-struct Done {
+/// A change, with the data needed to undo it.
+struct UndoRecord {
     change: Change,
     length: usize,
-    /// What it wrote over or cut off, and where that was.
+    /// The offset and the bytes that the change overwrote or truncated.
     lost: (usize, Vec<u8>),
 }
 
 impl Contents {
-    /// A new and empty file.
+    /// Creates an empty file.
     pub(super) fn create(&mut self) -> Inode {
         self.next += 1;
         self.files.insert(self.next, Content::default());
         self.next
     }
 
-    /// A file that holds this, on the disk.
+    /// Creates a file whose contents are already durable.
     pub(super) fn put(&mut self, bytes: Vec<u8>) -> Inode {
         let inode = self.create();
         if let Some(content) = self.files.get_mut(&inode) {
-            content.seen = bytes;
+            content.visible = bytes;
         }
         inode
     }
@@ -69,35 +69,35 @@ impl Contents {
         self.files.get_mut(&inode)
     }
 
-    /// A program opens a file.
+    /// Counts a newly opened handle.
     pub(super) fn hold(&mut self, inode: Inode) {
         if let Some(content) = self.files.get_mut(&inode) {
             content.handles += 1;
         }
     }
 
-    /// A program closes a file.
+    /// Counts a closed handle.
     pub(super) fn release(&mut self, inode: Inode) {
         if let Some(content) = self.files.get_mut(&inode) {
             content.handles = content.handles.saturating_sub(1);
         }
     }
 
-    /// Every program that held a file is gone.
+    /// Closes all handles, as happens when the process dies.
     pub(super) fn release_all(&mut self) {
         for content in self.files.values_mut() {
             content.handles = 0;
         }
     }
 
-    /// Drops the files that have no name and that nobody holds.
+    /// Deletes the files that have neither a name nor an open handle.
     pub(super) fn drop_nameless(&mut self, named: &BTreeSet<Inode>) {
         self.files
             .retain(|inode, content| content.handles > 0 || named.contains(inode));
     }
 
-    /// Keeps the files that still have a name, each with what was synced and a drawn part of the rest.
-    /// Says of each how long it seemed and how long it is.
+    /// Simulates a power loss. Each file in `named` keeps its fsynced data and a random part of its unsynced writes, and other
+    /// files are deleted. Returns each file's length before and after.
     pub(super) fn lose_power(
         &mut self,
         rng: &mut SmallRng,
@@ -105,9 +105,9 @@ impl Contents {
     ) -> BTreeMap<Inode, (usize, usize)> {
         self.files.retain(|inode, _| named.contains(inode));
         let lose = |(inode, content): (&Inode, &mut Content)| {
-            let seen = content.seen.len();
+            let visible = content.visible.len();
             content.lose_power(rng);
-            (*inode, (seen, content.seen.len()))
+            (*inode, (visible, content.visible.len()))
         };
         self.files.iter_mut().map(lose).collect()
     }
@@ -115,7 +115,7 @@ impl Contents {
 
 impl Content {
     pub(super) fn bytes(&self) -> &[u8] {
-        &self.seen
+        &self.visible
     }
 
     pub(super) fn write(&mut self, offset: usize, bytes: &[u8]) {
@@ -130,74 +130,74 @@ impl Content {
     }
 
     fn change(&mut self, change: Change) {
-        let length = self.seen.len();
+        let length = self.visible.len();
         let lost = match &change {
             Change::Write { offset, bytes } => *offset..(offset + bytes.len()).min(length),
             Change::Length(shorter) => *shorter..length,
         };
-        let before = self.seen.get(lost.clone()).unwrap_or_default().to_vec();
-        change.apply(&mut self.seen);
-        self.unsynced.push(Done {
+        let before = self.visible.get(lost.clone()).unwrap_or_default().to_vec();
+        change.apply(&mut self.visible);
+        self.unsynced.push(UndoRecord {
             change,
             length,
             lost: (lost.start, before),
         });
     }
 
-    /// All that was written is on the disk.
+    /// Makes all pending writes durable.
     pub(super) fn sync(&mut self) {
         let done = self.unsynced.drain(..);
         match &mut self.diverged {
-            Some(kept) => done.for_each(|done| done.change.apply(kept)),
+            Some(durable) => done.for_each(|done| done.change.apply(durable)),
             None => drop(done),
         }
     }
 
-    /// A sync failed: programs go on seeing what they wrote, but it will not be written by a later sync either. That is what Linux does.
+    /// Simulates a failed fsync as on Linux: the pending writes stay readable, but no later fsync makes them durable.
     pub(super) fn forget_unsynced(&mut self) {
-        self.diverged = Some(self.kept());
+        self.diverged = Some(self.durable());
         self.unsynced.clear();
     }
 
-    /// As it is on the disk.
-    fn kept(&self) -> Vec<u8> {
+    /// The contents that are certain to survive a power loss.
+    fn durable(&self) -> Vec<u8> {
         self.diverged.clone().unwrap_or_else(|| {
-            let mut kept = self.seen.clone();
+            let mut durable = self.visible.clone();
             self.unsynced
                 .iter()
                 .rev()
-                .for_each(|done| done.undo(&mut kept));
-            kept
+                .for_each(|done| done.undo(&mut durable));
+            durable
         })
     }
 
     fn lose_power(&mut self, rng: &mut SmallRng) {
-        let mut kept = self.kept();
+        let mut durable = self.durable();
         let unsynced = std::mem::take(&mut self.unsynced);
         let mut changes = unsynced.iter().map(|done| &done.change);
         match rng.random_range(0..4) {
-            // Nothing of it.
+            // No unsynced write survives.
             0 => {}
-            // All of it: the kernel had written it of its own accord.
-            1 => changes.for_each(|change| change.apply(&mut kept)),
-            // What came first, the last of it torn.
+            // All writes survive, because the kernel had already flushed them.
+            1 => changes.for_each(|change| change.apply(&mut durable)),
+            // A prefix of the writes survives, and the next write is torn.
             2 => {
                 let whole = rng.random_range(0..=unsynced.len());
                 for change in changes.by_ref().take(whole) {
-                    change.apply(&mut kept);
+                    change.apply(&mut durable);
                 }
                 if let Some(torn) = changes.next() {
-                    torn.apply_head(&mut kept, rng);
+                    torn.apply_head(&mut durable, rng);
                 }
             }
-            // Whatever sectors the device had come to.
-            _ => changes.for_each(|change| change.apply_some(&mut kept, rng)),
+            // A random subset of the sectors survives.
+            _ => changes.for_each(|change| change.apply_some(&mut durable, rng)),
         }
-        (self.seen, self.diverged) = (kept, None);
+        (self.visible, self.diverged) = (durable, None);
     }
 }
 
-impl Done {
+impl UndoRecord {
     fn undo(&self, to: &mut Vec<u8>) {
         to.resize(self.length, 0);
         let (offset, bytes) = &self.lost;

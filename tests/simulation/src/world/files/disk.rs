@@ -1,4 +1,4 @@
-//! The product's view of a simulated disk.
+//! Implements the product's `Files` trait on a simulated disk.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -9,39 +9,39 @@ use quorate_server::files::{File, Files, Lock, Metadata, Open};
 
 use super::content::{Content, Inode};
 use super::names::Entry;
-use super::{Disk, Platter};
-use crate::world::Life;
+use super::{Disk, DiskState};
+use crate::world::Incarnation;
 
-/// A disk as one life uses it.
+/// One incarnation's access to a disk. All operations fail once that incarnation has ended.
 #[derive(Clone)]
 pub struct Mount {
     disk: Disk,
-    life: Life,
+    incarnation: Incarnation,
 }
 
 impl Mount {
-    pub(super) fn new(disk: Disk, life: Life) -> Self {
-        Self { disk, life }
+    pub(super) fn new(disk: Disk, incarnation: Incarnation) -> Self {
+        Self { disk, incarnation }
     }
 
-    /// Looks at the disk.
-    fn look<T>(&self, look: impl FnOnce(&Platter) -> io::Result<T>) -> io::Result<T> {
-        let platter = self.disk.platter.lock();
-        platter.admit(&self.life)?;
-        look(&platter)
+    /// Runs a read-only operation on the disk.
+    fn inspect<T>(&self, inspect: impl FnOnce(&DiskState) -> io::Result<T>) -> io::Result<T> {
+        let state = self.disk.state.lock();
+        state.admit(&self.incarnation)?;
+        inspect(&state)
     }
 
-    /// Changes something on it.
-    fn change<T>(&self, change: impl FnOnce(&mut Platter) -> io::Result<T>) -> io::Result<T> {
-        let mut platter = self.disk.platter.lock();
-        platter.begin(&self.life, &self.disk.trace)?;
-        change(&mut platter)
+    /// Runs a mutating operation on the disk, unless an injected fault makes it fail.
+    fn change<T>(&self, change: impl FnOnce(&mut DiskState) -> io::Result<T>) -> io::Result<T> {
+        let mut state = self.disk.state.lock();
+        state.begin(&self.incarnation, &self.disk.trace)?;
+        change(&mut state)
     }
 }
 
 impl fmt::Debug for Mount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Mount({})", self.life)
+        write!(f, "Mount({})", self.incarnation)
     }
 }
 
@@ -53,11 +53,11 @@ impl Files for Mount {
             .collect();
         missing.reverse();
         for dir in missing {
-            match self.look(|platter| Ok(platter.names.get(dir)))? {
+            match self.inspect(|state| Ok(state.names.get(dir)))? {
                 Some(Entry::Directory) => {}
                 Some(Entry::File(_)) => return Err(ErrorKind::NotADirectory.into()),
-                None => self.change(|platter| {
-                    platter.names.set(dir, Some(Entry::Directory));
+                None => self.change(|state| {
+                    state.names.set(dir, Some(Entry::Directory));
                     Ok(())
                 })?,
             }
@@ -66,18 +66,18 @@ impl Files for Mount {
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>> {
-        let found = self.look(|platter| Ok(platter.names.get(path)))?;
+        let found = self.inspect(|state| Ok(state.names.get(path)))?;
         let inode = match (found, how) {
             (Some(Entry::Directory), _) => return Err(ErrorKind::IsADirectory.into()),
             (None, Open::Read | Open::ReadWrite) => return Err(ErrorKind::NotFound.into()),
             (Some(Entry::File(inode)), Open::Read | Open::ReadWrite) => inode,
-            (Some(Entry::File(inode)), Open::Create) => self.change(|platter| {
-                platter.content_mut(inode)?.set_len(0);
+            (Some(Entry::File(inode)), Open::Create) => self.change(|state| {
+                state.content_mut(inode)?.set_len(0);
                 Ok(inode)
             })?,
-            (None, Open::Create) => self.change(|platter| platter.create(path))?,
+            (None, Open::Create) => self.change(|state| state.create(path))?,
         };
-        self.disk.platter.lock().contents.hold(inode);
+        self.disk.state.lock().contents.hold(inode);
         Ok(Box::new(Handle {
             mount: self.clone(),
             inode,
@@ -85,25 +85,25 @@ impl Files for Mount {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.look(|platter| Ok(platter.file(path)?.bytes().to_vec()))
+        self.inspect(|state| Ok(state.file(path)?.bytes().to_vec()))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.look(|platter| match platter.names.get(dir) {
-            Some(Entry::Directory) => Ok(platter.names.list(dir)),
+        self.inspect(|state| match state.names.get(dir) {
+            Some(Entry::Directory) => Ok(state.names.list(dir)),
             Some(Entry::File(_)) => Err(ErrorKind::NotADirectory.into()),
             None => Err(ErrorKind::NotFound.into()),
         })
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.look(|platter| match platter.names.get(path) {
+        self.inspect(|state| match state.names.get(path) {
             Some(Entry::Directory) => Ok(Metadata {
                 len: 0,
                 is_file: false,
             }),
             Some(Entry::File(_)) => Ok(Metadata {
-                len: platter.file(path)?.bytes().len() as u64,
+                len: state.file(path)?.bytes().len() as u64,
                 is_file: true,
             }),
             None => Err(ErrorKind::NotFound.into()),
@@ -111,41 +111,41 @@ impl Files for Mount {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.change(|platter| {
-            platter.names.get(from).ok_or(ErrorKind::NotFound)?;
-            platter.names.rename(from, to);
+        self.change(|state| {
+            state.names.get(from).ok_or(ErrorKind::NotFound)?;
+            state.names.rename(from, to);
             Ok(())
         })
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.change(|platter| {
-            platter.file(path)?;
-            platter.names.set(path, None);
+        self.change(|state| {
+            state.file(path)?;
+            state.names.set(path, None);
             Ok(())
         })
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.change(|platter| {
-            platter.names.get(dir).ok_or(ErrorKind::NotFound)?;
-            platter.names.sync(dir);
-            platter.contents.drop_nameless(&platter.names.named());
-            platter.take_sync_time();
+        self.change(|state| {
+            state.names.get(dir).ok_or(ErrorKind::NotFound)?;
+            state.names.sync(dir);
+            state.contents.drop_nameless(&state.names.named());
+            state.take_sync_time();
             Ok(())
         })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        let is_free = self.look(|platter| Ok(!platter.locks.iter().any(|held| held == path)))?;
+        let is_free = self.inspect(|state| Ok(!state.locks.iter().any(|held| held == path)))?;
         if !is_free {
             return Ok(None);
         }
-        self.change(|platter| {
-            if platter.names.get(path).is_none() {
-                platter.create(path)?;
+        self.change(|state| {
+            if state.names.get(path).is_none() {
+                state.create(path)?;
             }
-            platter.locks.push(path.to_owned());
+            state.locks.push(path.to_owned());
             Ok(())
         })?;
         Ok(Some(Box::new(Held {
@@ -155,11 +155,11 @@ impl Files for Mount {
     }
 
     fn take_latency(&self) -> Duration {
-        std::mem::take(&mut self.disk.platter.lock().latency)
+        std::mem::take(&mut self.disk.state.lock().latency)
     }
 }
 
-impl Platter {
+impl DiskState {
     fn create(&mut self, path: &Path) -> io::Result<Inode> {
         let parent = path.parent().ok_or(ErrorKind::IsADirectory)?;
         if self.names.get(parent) != Some(Entry::Directory) {
@@ -201,8 +201,8 @@ struct Handle {
 
 impl File for Handle {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.mount.look(|platter| {
-            let bytes = platter.content(self.inode)?.bytes();
+        self.mount.inspect(|state| {
+            let bytes = state.content(self.inode)?.bytes();
             let from = place(offset).min(bytes.len());
             let count = buffer.len().min(bytes.len() - from);
             buffer[..count].copy_from_slice(&bytes[from..from + count]);
@@ -211,9 +211,9 @@ impl File for Handle {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.mount.change(|platter| {
-            let is_full = platter.is_full;
-            let content = platter.content_mut(self.inode)?;
+        self.mount.change(|state| {
+            let is_full = state.is_full;
+            let content = state.content_mut(self.inode)?;
             if is_full && place(offset) + bytes.len() > content.bytes().len() {
                 return Err(ErrorKind::StorageFull.into());
             }
@@ -223,26 +223,26 @@ impl File for Handle {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.mount.change(|platter| {
-            platter.content_mut(self.inode)?.set_len(place(len));
+        self.mount.change(|state| {
+            state.content_mut(self.inode)?.set_len(place(len));
             Ok(())
         })
     }
 
     fn len(&self) -> io::Result<u64> {
         self.mount
-            .look(|platter| Ok(platter.content(self.inode)?.bytes().len() as u64))
+            .inspect(|state| Ok(state.content(self.inode)?.bytes().len() as u64))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let synced = self.mount.change(|platter| {
-            platter.content_mut(self.inode)?.sync();
-            platter.take_sync_time();
+        let synced = self.mount.change(|state| {
+            state.content_mut(self.inode)?.sync();
+            state.take_sync_time();
             Ok(())
         });
-        if synced.is_err() && !self.mount.life.is_over() {
-            let mut platter = self.mount.disk.platter.lock();
-            if let Ok(content) = platter.content_mut(self.inode) {
+        if synced.is_err() && !self.mount.incarnation.is_over() {
+            let mut state = self.mount.disk.state.lock();
+            if let Ok(content) = state.content_mut(self.inode) {
                 content.forget_unsynced();
             }
         }
@@ -252,10 +252,10 @@ impl File for Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        let mut platter = self.mount.disk.platter.lock();
-        // With an earlier life, all that it held was let go.
-        if platter.admit(&self.mount.life).is_ok() {
-            platter.contents.release(self.inode);
+        let mut state = self.mount.disk.state.lock();
+        // The handles of a dead incarnation are all released at the next mount instead.
+        if state.admit(&self.mount.incarnation).is_ok() {
+            state.contents.release(self.inode);
         }
     }
 }
@@ -275,9 +275,9 @@ impl Lock for Held {}
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut platter = self.mount.disk.platter.lock();
-        if platter.admit(&self.mount.life).is_ok() {
-            platter.locks.retain(|held| *held != self.path);
+        let mut state = self.mount.disk.state.lock();
+        if state.admit(&self.mount.incarnation).is_ok() {
+            state.locks.retain(|held| *held != self.path);
         }
     }
 }

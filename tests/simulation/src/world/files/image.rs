@@ -1,4 +1,4 @@
-//! What is on a disk at one moment: something that can be kept, spoilt and put back while nobody uses the disk.
+//! Disk images. An image can be saved, corrupted, and restored while the disk is not in use.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,12 +7,12 @@ use super::Disk;
 use super::content::Contents;
 use super::names::{Entry, Names};
 
-/// Directories, and files with what they hold. An empty disk by default.
+/// A copy of all directories (`None`) and files (`Some`) on a disk. The default is an empty disk.
 #[derive(Clone, Default)]
 pub struct Image(BTreeMap<PathBuf, Option<Vec<u8>>>);
 
 impl Image {
-    /// Changes one bit of what is in files: this one, counted round and round.
+    /// Flips one bit. `bit` is an offset into the concatenation of all files, and wraps around.
     pub fn flip(&mut self, bit: u64) {
         let bytes: usize = self.files().map(|file| file.len()).sum();
         let Some(mut place) = usize::try_from(bit / 8)
@@ -36,28 +36,28 @@ impl Image {
 }
 
 impl Disk {
-    /// What programs see on it now.
+    /// Copies the disk's visible contents, including unsynced writes.
     #[must_use]
     pub fn image(&self) -> Image {
-        let platter = self.platter.lock();
-        let entries = platter.names.all().iter().map(|(path, entry)| {
+        let state = self.state.lock();
+        let entries = state.names.all().iter().map(|(path, entry)| {
             let file = match entry {
                 Entry::Directory => None,
-                Entry::File(inode) => platter.contents.get(*inode),
+                Entry::File(inode) => state.contents.get(*inode),
             };
             (path.clone(), file.map(|file| file.bytes().to_vec()))
         });
         Image(entries.collect())
     }
 
-    /// Whether programs see a file with this content.
+    /// Whether reading `path` would return exactly `bytes`.
     #[must_use]
     pub fn has(&self, path: &Path, bytes: &[u8]) -> bool {
-        let platter = self.platter.lock();
-        matches!(platter.names.get(path), Some(Entry::File(inode)) if platter.contents.get(inode).is_some_and(|file| file.bytes() == bytes))
+        let state = self.state.lock();
+        matches!(state.names.get(path), Some(Entry::File(inode)) if state.contents.get(inode).is_some_and(|file| file.bytes() == bytes))
     }
 
-    /// This is on it from now on, and nothing else.
+    /// Replaces the disk's entire contents with `image`.
     pub fn put_back(&self, image: Image) {
         let mut contents = Contents::default();
         let entries = image.0.into_iter().map(|(path, file)| {
@@ -65,7 +65,7 @@ impl Disk {
             (path, entry)
         });
         let names = Names::of(entries.collect());
-        let mut platter = self.platter.lock();
-        (platter.names, platter.contents, platter.user) = (names, contents, None);
+        let mut state = self.state.lock();
+        (state.names, state.contents, state.user) = (names, contents, None);
     }
 }

@@ -1,7 +1,8 @@
-//! A disk that forgets what it was not told to keep. Every node has one; it outlives the node's lives. What a program writes is seen by
-//! the program at once, and is on the disk only after a sync: a loss of power keeps what was synced, and of the rest what it likes.
+//! A node's simulated disk, which persists across restarts. A write is visible immediately, but durable only after an fsync. A
+//! power loss keeps all fsynced data and a random part of the rest.
 //!
-//! `disk` is the product's `Files` on it, `image` all that is on it at one moment, `content` what a file holds and keeps, `names` what directories hold and keep.
+//! `disk` implements the product's `Files` trait, `content` models file contents, `names` models directory entries, and `image`
+//! copies and restores a whole disk.
 
 mod content;
 mod disk;
@@ -18,52 +19,52 @@ use rand::{Rng, SeedableRng};
 
 use self::content::Contents;
 use self::names::Names;
-use super::Life;
+use super::Incarnation;
 use crate::trace::{Event, Trace};
 
 pub use disk::Mount;
 pub use image::Image;
 
-/// What the kernel says when the device failed.
+/// The errno for an I/O error.
 const EIO: i32 = 5;
 
-/// The disk of one machine. Clones are the same disk.
+/// A shared handle to one node's disk.
 #[derive(Clone)]
 pub struct Disk {
-    platter: Arc<Mutex<Platter>>,
+    state: Arc<Mutex<DiskState>>,
     trace: Trace,
 }
 
-/// What is on it, and what is wrong with it.
-struct Platter {
+/// A disk's contents and its active faults.
+struct DiskState {
     rng: SmallRng,
     names: Names,
     contents: Contents,
-    /// Who uses it now; handles of earlier lives get errors only.
-    user: Option<Life>,
+    /// The incarnation that has mounted the disk. Operations of earlier incarnations fail.
+    user: Option<Incarnation>,
     locks: Vec<std::path::PathBuf>,
-    /// Operations that change something, since the beginning.
+    /// The number of mutating operations so far.
     operations: u64,
-    /// Just before this many operations the power goes.
+    /// The power fails when `operations` exceeds this value.
     power_goes_at: Option<u64>,
-    /// This operation fails.
+    /// One operation fails when `operations` exceeds this value.
     fails_at: Option<u64>,
     is_full: bool,
-    /// What a sync takes, at least and at most, in microseconds.
+    /// The minimum and maximum duration of an fsync, in microseconds.
     sync_us: (u64, u64),
-    /// What a sync takes longer at present.
+    /// The extra delay that a fault adds to each fsync.
     slower_by: Duration,
     /// Whether syncs never return.
     hangs: bool,
-    /// What operations took since this was asked last.
+    /// The latency accumulated since the last call of `take_latency`.
     latency: Duration,
 }
 
 impl Disk {
-    /// An empty disk on which a sync takes so many microseconds.
+    /// Creates an empty disk. `sync_us` is the range of an fsync's duration, in microseconds.
     #[must_use]
     pub fn new(seed: u64, sync_us: (u64, u64), trace: Trace) -> Self {
-        let platter = Platter {
+        let state = DiskState {
             rng: SmallRng::seed_from_u64(seed),
             names: Names::default(),
             contents: Contents::default(),
@@ -79,25 +80,25 @@ impl Disk {
             latency: Duration::ZERO,
         };
         Self {
-            platter: Arc::new(Mutex::new(platter)),
+            state: Arc::new(Mutex::new(state)),
             trace,
         }
     }
 
-    /// The disk as a new life finds it. Handles of earlier lives are dead from now on.
+    /// Mounts the disk for a new incarnation, and invalidates all earlier handles and locks.
     #[must_use]
-    pub fn mount(&self, life: &Life) -> Mount {
-        let mut platter = self.platter.lock();
-        platter.user = Some(life.clone());
-        platter.contents.release_all();
-        platter.locks.clear();
-        platter.latency = Duration::ZERO;
-        Mount::new(self.clone(), life.clone())
+    pub fn mount(&self, incarnation: &Incarnation) -> Mount {
+        let mut state = self.state.lock();
+        state.user = Some(incarnation.clone());
+        state.contents.release_all();
+        state.locks.clear();
+        state.latency = Duration::ZERO;
+        Mount::new(self.clone(), incarnation.clone())
     }
 
-    /// The power goes, or went when the last life ended: what was not synced is kept in part or not at all.
+    /// Simulates a power loss, which discards a random part of the unsynced changes.
     pub fn lose_power(&self) {
-        let Platter {
+        let DiskState {
             rng,
             names,
             contents,
@@ -105,7 +106,7 @@ impl Disk {
             power_goes_at,
             fails_at,
             ..
-        } = &mut *self.platter.lock();
+        } = &mut *self.state.lock();
         *user = None;
         (*power_goes_at, *fails_at) = (None, None);
         let before = names.files();
@@ -116,80 +117,80 @@ impl Disk {
         for (path, inode) in &before {
             let place = path.display();
             match lengths.get(inode).filter(|_| after.contains_key(path)) {
-                Some((seen, kept)) => self
+                Some((visible, durable)) => self
                     .trace
-                    .note(format_args!("{place}: {kept} of {seen} bytes kept")),
+                    .note(format_args!("{place}: {durable} of {visible} bytes kept")),
                 None => self.trace.note(format_args!("{place}: lost")),
             }
         }
     }
 
-    /// The power goes between two operations: after so many from now. The life that uses the disk ends with it.
+    /// Schedules a power loss after this many further operations. It ends the incarnation that uses the disk.
     pub fn cut_power_after(&self, operations: u64) {
-        let mut platter = self.platter.lock();
-        platter.power_goes_at = Some(platter.operations + operations);
+        let mut state = self.state.lock();
+        state.power_goes_at = Some(state.operations + operations);
     }
 
-    /// One operation fails, after so many from now.
+    /// Schedules one I/O error after this many further operations.
     pub fn fail_after(&self, operations: u64) {
-        let mut platter = self.platter.lock();
-        platter.fails_at = Some(platter.operations + operations);
+        let mut state = self.state.lock();
+        state.fails_at = Some(state.operations + operations);
     }
 
-    /// No room is left, or there is room again.
+    /// Sets whether the disk is full.
     pub fn set_full(&self, is_full: bool) {
-        self.platter.lock().is_full = is_full;
+        self.state.lock().is_full = is_full;
     }
 
-    /// Syncs take longer by this much.
+    /// Sets the extra delay of each fsync.
     pub fn set_slower(&self, by: Duration) {
-        self.platter.lock().slower_by = by;
+        self.state.lock().slower_by = by;
     }
 
-    /// Syncs that begin from now on do not return within the run, or they do again.
+    /// Sets whether new fsyncs hang for the rest of the run.
     pub fn set_hanging(&self, hangs: bool) {
-        self.platter.lock().hangs = hangs;
+        self.state.lock().hangs = hangs;
     }
 
     /// Whether the disk has room and its usual speed.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        let platter = self.platter.lock();
-        !platter.is_full && !platter.hangs && platter.slower_by.is_zero()
+        let state = self.state.lock();
+        !state.is_full && !state.hangs && state.slower_by.is_zero()
     }
 
-    /// Everything is as it should be again; what is on it stays.
+    /// Clears scheduled failures, the full state and the extra delay. The contents are unchanged.
     pub fn repair(&self) {
-        let mut platter = self.platter.lock();
-        (platter.power_goes_at, platter.fails_at) = (None, None);
-        platter.is_full = false;
-        platter.slower_by = Duration::ZERO;
+        let mut state = self.state.lock();
+        (state.power_goes_at, state.fails_at) = (None, None);
+        state.is_full = false;
+        state.slower_by = Duration::ZERO;
     }
 }
 
-impl Platter {
-    /// Whether `life` may use the disk at all.
-    fn admit(&self, life: &Life) -> io::Result<()> {
+impl DiskState {
+    /// Fails unless the incarnation is alive and has mounted the disk.
+    fn admit(&self, incarnation: &Incarnation) -> io::Result<()> {
         let is_user = self
             .user
             .as_ref()
-            .is_some_and(|user| user.number == life.number && !life.is_over());
+            .is_some_and(|user| user.number == incarnation.number && !incarnation.is_over());
         if is_user { Ok(()) } else { Err(failed()) }
     }
 
-    /// The beginning of every operation that changes something: whether it may happen.
-    fn begin(&mut self, life: &Life, trace: &Trace) -> io::Result<()> {
-        self.admit(life)?;
+    /// Counts a mutating operation, and triggers any power loss or I/O error that is due.
+    fn begin(&mut self, incarnation: &Incarnation, trace: &Trace) -> io::Result<()> {
+        self.admit(incarnation)?;
         self.operations += 1;
         if self.power_goes_at.is_some_and(|at| self.operations > at) {
             self.power_goes_at = None;
-            trace.tell(Event::Fault(format!("power of {life} goes")));
-            life.end();
+            trace.record(Event::Fault(format!("power of {incarnation} goes")));
+            incarnation.end();
             return Err(failed());
         }
         if self.fails_at.is_some_and(|at| self.operations > at) {
             self.fails_at = None;
-            trace.tell(Event::Fault(format!("disk of {life} fails")));
+            trace.record(Event::Fault(format!("disk of {incarnation} fails")));
             return Err(failed());
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What directories hold: names as programs see them, names as the disk keeps them, and the changes that lie between the two.
+//! The directory entries of a simulated disk. A change is visible immediately, but durable only after an fsync of its directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 
 use super::content::Inode;
 
-/// What a name stands for.
+/// The object that a path refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
     Directory,
@@ -17,15 +17,15 @@ pub(super) enum Entry {
 
 pub(super) type Table = BTreeMap<PathBuf, Entry>;
 
-/// All names.
+/// All directory entries of a disk, in their visible and their durable version.
 #[derive(Default)]
 pub(super) struct Names {
-    seen: Table,
-    kept: Table,
+    visible: Table,
+    durable: Table,
     unsynced: Vec<Change>,
 }
 
-/// Names that change together or not at all: a rename is two of them.
+/// An atomic change of directory entries. A rename changes two entries.
 struct Change(Vec<(PathBuf, Option<Entry>)>);
 
 impl Change {
@@ -44,20 +44,20 @@ impl Change {
 }
 
 impl Names {
-    /// What `path` stands for. The root is always there.
+    /// Looks up `path`. The root always exists.
     pub(super) fn get(&self, path: &Path) -> Option<Entry> {
         if path.parent().is_none() {
             return Some(Entry::Directory);
         }
-        self.seen.get(path).copied()
+        self.visible.get(path).copied()
     }
 
-    /// Gives a name to something, or takes one away.
+    /// Creates or replaces an entry. `None` removes it.
     pub(super) fn set(&mut self, path: &Path, entry: Option<Entry>) {
         self.change(Change(vec![(path.to_owned(), entry)]));
     }
 
-    /// What was called `from` is called `to` from now on.
+    /// Atomically renames `from` to `to`.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) {
         let entry = self.get(from);
         self.change(Change(vec![
@@ -67,55 +67,58 @@ impl Names {
     }
 
     fn change(&mut self, change: Change) {
-        change.apply(&mut self.seen);
+        change.apply(&mut self.visible);
         self.unsynced.push(change);
     }
 
     /// The names directly in a directory, sorted.
     pub(super) fn list(&self, dir: &Path) -> Vec<String> {
-        let inside = self.seen.keys().filter(|path| path.parent() == Some(dir));
+        let inside = self
+            .visible
+            .keys()
+            .filter(|path| path.parent() == Some(dir));
         let names = inside.filter_map(|path| path.file_name());
         names
             .map(|name| name.to_string_lossy().into_owned())
             .collect()
     }
 
-    /// The names in a directory are on the disk.
+    /// Makes the pending changes in `dir` durable.
     pub(super) fn sync(&mut self, dir: &Path) {
         let (now, later) = std::mem::take(&mut self.unsynced)
             .into_iter()
             .partition(|change| change.touches(dir));
         self.unsynced = later;
         now.iter()
-            .for_each(|change: &Change| change.apply(&mut self.kept));
+            .for_each(|change: &Change| change.apply(&mut self.durable));
     }
 
-    /// These names, all of them on the disk.
+    /// Starts from a table whose entries are all durable.
     pub(super) fn of(table: Table) -> Self {
         Self {
-            seen: table.clone(),
-            kept: table,
+            visible: table.clone(),
+            durable: table,
             unsynced: Vec::new(),
         }
     }
 
-    /// Every name, and what it stands for.
+    /// All visible entries.
     pub(super) fn all(&self) -> &Table {
-        &self.seen
+        &self.visible
     }
 
-    /// Every file that has a name, by name.
+    /// The inodes of all visible files, by path.
     pub(super) fn files(&self) -> BTreeMap<PathBuf, Inode> {
-        let files = self.seen.iter().filter_map(|(path, entry)| match entry {
+        let files = self.visible.iter().filter_map(|(path, entry)| match entry {
             Entry::File(inode) => Some((path.clone(), *inode)),
             Entry::Directory => None,
         });
         files.collect()
     }
 
-    /// Every file that has a name now, or would have one if the power went.
+    /// The files that have a name now, or could have a name after a power loss.
     pub(super) fn named(&self) -> BTreeSet<Inode> {
-        let lasting = self.seen.values().chain(self.kept.values()).copied();
+        let lasting = self.visible.values().chain(self.durable.values()).copied();
         let changes = self.unsynced.iter().flat_map(|change| &change.0);
         let all = lasting.chain(changes.filter_map(|(_, entry)| *entry));
         all.filter_map(|entry| match entry {
@@ -125,7 +128,7 @@ impl Names {
         .collect()
     }
 
-    /// Of the changes that were not synced, each directory keeps those before a drawn one.
+    /// Simulates a power loss: each directory keeps a random prefix of its unsynced changes.
     pub(super) fn lose_power(&mut self, rng: &mut SmallRng) {
         let mut closed: BTreeSet<PathBuf> = BTreeSet::new();
         for change in std::mem::take(&mut self.unsynced) {
@@ -134,19 +137,19 @@ impl Names {
             if rng.random_bool(0.5) || parents.iter().any(|parent| closed.contains(parent)) {
                 closed.extend(parents);
             } else {
-                change.apply(&mut self.kept);
+                change.apply(&mut self.durable);
             }
         }
-        // What lies in a directory that is not there cannot be reached.
-        let kept = self.kept.clone();
-        self.kept.retain(|path, _| {
+        // Entries below a lost directory are unreachable.
+        let durable = self.durable.clone();
+        self.durable.retain(|path, _| {
             let mut above = path
                 .ancestors()
                 .skip(1)
                 .filter(|dir| dir.parent().is_some());
-            above.all(|dir| kept.contains_key(dir))
+            above.all(|dir| durable.contains_key(dir))
         });
-        self.seen.clone_from(&self.kept);
+        self.visible.clone_from(&self.durable);
     }
 }
 

@@ -13,7 +13,7 @@ use quorate_agent::{AssignmentStore, Boot, IdentityStore};
 use super::volumes::DiskCopy;
 use super::{Container, Machine};
 
-/// A write that is still under way when the agent dies is lost.
+/// How long it takes to store the assignments. The write is lost if the agent dies meanwhile.
 const WRITE: Duration = Duration::from_millis(20);
 
 /// The data directory of a machine's agent.
@@ -21,7 +21,7 @@ const WRITE: Duration = Duration::from_millis(20);
 pub struct AgentFiles {
     /// The machine.
     pub machine: Machine,
-    /// The agent is of a release without claims and stored assignments.
+    /// Whether to simulate an older release, which has no claims and does not store assignments.
     pub is_older: bool,
 }
 
@@ -102,7 +102,8 @@ impl Machine {
         }
     }
 
-    /// Boots from `image`. A copy that is being loaded or has all `writes` stays as it is, because no software could bring its data back.
+    /// Boots from `image`. A volume copy that is being loaded or has all `writes` is not rolled back, because no software could
+    /// recover its data.
     pub fn boot_from(&self, image: DiskImage, writes: u64) {
         let mut inner = self.inner.lock();
         inner.identity = image.identity;

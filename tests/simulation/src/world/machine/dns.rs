@@ -1,5 +1,5 @@
-//! A machine's copy of the endpoint table, what its DNS server would answer, and which tasks its proxy would send requests to. All of it
-//! outlasts the agent, as on a real machine.
+//! Simulates a machine's data plane: its replica of the endpoint table, its DNS answers and its proxy targets. They survive an
+//! agent restart, as on a real machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,9 +13,9 @@ use quorate_proto::agent::{
     Local, NetworkOffer, ProxyStatus, TableEntry, TableUpdate, Targets, Verdict,
 };
 
-/// The address of each task that DNS answers with.
+/// The address that DNS returns for each task, by task id.
 pub type Answers = Arc<BTreeMap<String, Ipv4Addr>>;
-/// The instance that a proxy serves load balancers as, and the tasks that it may send new requests to.
+/// A proxy's instance id, and the tasks to which it may send new requests.
 pub type Routes = Arc<(String, BTreeSet<String>)>;
 
 #[derive(Default)]
@@ -105,7 +105,7 @@ impl NetworkMember for Dns {
             .map(|own| Arc::new((own.instance_id.clone(), now)));
     }
 
-    /// Every target passes its check.
+    /// Reports the proxy's status. Every target passes its health check.
     fn proxy_status(&self) -> Option<ProxyStatus> {
         let Replica { table, busy, .. } = &mut *self.replica.lock();
         let own = table.ingress();

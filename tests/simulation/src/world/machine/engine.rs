@@ -1,5 +1,5 @@
-//! The container runtime of a machine, as the agent that runs there uses it. Everything takes time, and what has been begun goes on
-//! when the agent dies over it.
+//! Implements the agent's `Runtime` trait on a simulated machine. Every operation takes time, and a start or stop that has begun
+//! completes even if the agent dies.
 
 use std::convert::Infallible;
 use std::io;
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Behaviour, Container, KILLED, Machine, TERMINATED};
 
-/// The longest each step takes on a machine that is well.
+/// This constant and the following constants are the maximum duration of each operation on a healthy machine.
 const LIST: Duration = Duration::from_millis(5);
 const PULL: Duration = Duration::from_millis(300);
 const START: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ impl Engine {
         }
     }
 
-    /// Takes the time that a step takes.
+    /// Sleeps for the random duration of an operation.
     async fn take(&self, longest: Duration) {
         sleep(self.machine.draw_time(longest)).await;
     }
@@ -65,7 +65,7 @@ impl Machine {
         inner.rng.random_range(Duration::ZERO..=longest)
     }
 
-    /// Makes a container unless it is there; says what it is called and whether it has yet to be started.
+    /// Creates the container unless it exists. Returns its id and whether it still needs to be started.
     fn make(&self, spec: &ContainerSpec, behaviour: Behaviour) -> (String, bool) {
         let mut inner = self.inner.lock();
         if let Some(container) = inner.containers.get(&spec.tag.key) {
@@ -184,7 +184,7 @@ impl Runtime for Engine {
         if is_new {
             let (machine, key) = (self.machine.clone(), spec.tag.key.clone());
             let delay = machine.draw_time(START);
-            // Whoever asked may die; what was asked for happens all the same.
+            // A separate task completes the start even if the agent dies.
             let starting = tokio::spawn(async move {
                 sleep(delay).await;
                 if behaviour == Behaviour::NoStart {
@@ -242,7 +242,7 @@ impl Runtime for Engine {
             return Ok(());
         };
         let (longest, code) = match signal {
-            StopSignal::Stop if behaviour == Behaviour::Deaf => return Ok(()),
+            StopSignal::Stop if behaviour == Behaviour::IgnoresSigterm => return Ok(()),
             StopSignal::Stop => (STOP, TERMINATED),
             StopSignal::Kill => (KILL, KILLED),
         };
@@ -307,7 +307,7 @@ impl Runtime for Engine {
         self.take(LIST).await;
         self.check("inspect a volume")?;
         let mut inner = self.machine.inner.lock();
-        // The fourth machine stands for an agent of an older release.
+        // Host 3 simulates an agent of an older release.
         let copy = inner
             .volumes
             .get_mut(&(name.to_owned(), generation))
@@ -327,8 +327,8 @@ impl Runtime for Engine {
         Ok(())
     }
 
-    async fn watch(&self, poke: Arc<Notify>) -> Infallible {
-        self.machine.inner.lock().pokes.push(poke);
+    async fn watch(&self, watcher: Arc<Notify>) -> Infallible {
+        self.machine.inner.lock().watchers.push(watcher);
         std::future::pending().await
     }
 }

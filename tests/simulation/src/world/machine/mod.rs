@@ -1,7 +1,7 @@
-//! Machines that agents run on: what their container runtimes hold and do. Containers belong to the machine, not to the agent: they go
-//! on when it dies, and the next agent finds them.
+//! The simulated machines that agents run on. Containers belong to the machine, so they keep running when the agent dies, and the
+//! restarted agent finds them.
 //!
-//! `engine` is the product's `Runtime` on a machine. What a container does follows from the name of its image, see [`Behaviour`].
+//! `engine` implements the product's `Runtime` trait. An image's name determines how its containers behave; see [`Behaviour`].
 
 mod disk;
 mod dns;
@@ -35,22 +35,22 @@ fn address(number: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(192, 0, 2, 1).to_bits() + number)
 }
 
-/// What a container does.
+/// The behaviour of a simulated container, parsed from its image name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Behaviour {
-    /// `run`: it runs until it is stopped.
+    /// `run`: runs until it is stopped.
     Runs,
-    /// `job:MS:CODE`: it ends by itself.
+    /// `job:MS:CODE`: exits with `CODE` after `MS` milliseconds.
     Ends { after: Duration, exit: i32 },
-    /// `crash`: it ends at a drawn time.
+    /// `crash`: fails at a random time.
     Crashes,
-    /// `deaf`: it has to be killed.
-    Deaf,
-    /// `sick:MS`: it runs, and where it is checked it is well at first, then not, and after the same time again.
-    Sickens { after: Duration },
-    /// `nopull`: its image cannot be had.
+    /// `deaf`: ignores SIGTERM and has to be killed.
+    IgnoresSigterm,
+    /// `sick:MS`: if it has a health check, becomes unhealthy after `MS` milliseconds and recovers after another `MS`.
+    TurnsUnhealthy { after: Duration },
+    /// `nopull`: the image cannot be pulled.
     NoImage,
-    /// `nostart`: it cannot be started.
+    /// `nostart`: the container cannot be started.
     NoStart,
 }
 
@@ -68,10 +68,10 @@ impl Behaviour {
                 }
             }
             Some("crash") => Self::Crashes,
-            Some("deaf") => Self::Deaf,
+            Some("deaf") => Self::IgnoresSigterm,
             Some("sick") => {
                 let after = words.next().and_then(|word| word.parse().ok());
-                Self::Sickens {
+                Self::TurnsUnhealthy {
                     after: Duration::from_millis(after.unwrap_or(1_000)),
                 }
             }
@@ -82,7 +82,7 @@ impl Behaviour {
     }
 }
 
-/// One machine. Clones are the same machine.
+/// A shared handle to one simulated machine.
 #[derive(Clone)]
 pub struct Machine {
     number: u32,
@@ -98,21 +98,21 @@ struct Inner {
     containers: BTreeMap<Key, Container>,
     made: u32,
     boots: u32,
-    /// What the agent has stored.
+    /// The contents of the agent's identity file.
     identity: Option<Vec<u8>>,
     assignments: Vec<u8>,
     /// The copies of sticky volumes, by name and generation.
     volumes: BTreeMap<(String, u64), volumes::DiskCopy>,
-    /// A copy was deleted after a container had been made with it.
+    /// Whether a volume copy was deleted after a container had mounted it.
     has_deleted_writes: bool,
-    /// The containers that were made with one.
+    /// How many times a container has mounted a sticky volume on this machine.
     writers: u64,
-    /// Every answer takes longer by up to this.
+    /// The maximum extra delay of each runtime call.
     slower_by: Duration,
-    /// It refuses everything.
+    /// Whether every runtime call fails.
     is_refusing: bool,
-    /// Who wants to know that something changed.
-    pokes: Vec<Arc<Notify>>,
+    /// The agents to notify when a container changes.
+    watchers: Vec<Arc<Notify>>,
     view: Option<Arc<Vec<ContainerView>>>,
 }
 
@@ -122,7 +122,7 @@ struct Container {
     tag: Tag,
     behaviour: Behaviour,
     state: Seen,
-    /// Absent where nothing is checked.
+    /// `None` if the container has no health check.
     health: Option<HealthStatus>,
     started: Option<Duration>,
     ended: Option<Duration>,
@@ -144,7 +144,7 @@ impl Machine {
             has_deleted_writes: false,
             slower_by: Duration::ZERO,
             is_refusing: false,
-            pokes: Vec::new(),
+            watchers: Vec::new(),
             view: None,
         };
         Self {
@@ -156,41 +156,41 @@ impl Machine {
         }
     }
 
-    /// Its address on the machines' network.
+    /// The machine's IP address.
     #[must_use]
     pub fn address(&self) -> Ipv4Addr {
         address(self.number)
     }
 
-    /// What its DNS server answers, if it has one.
+    /// The answers of the machine's DNS server, if it has a DNS server.
     #[must_use]
     pub fn dns_answers(&self) -> Option<Answers> {
         self.dns.as_ref().map(|dns| dns.answers())
     }
 
-    /// What its proxy may send new requests to, if it serves load balancers.
+    /// The targets of the machine's proxy, if it serves load balancers.
     #[must_use]
     pub fn routes(&self) -> Option<Routes> {
         self.dns.as_ref()?.routes()
     }
 
-    /// Its wall clock.
+    /// The machine's wall clock.
     #[must_use]
     pub fn clock(&self) -> &WallClock {
         &self.clock
     }
 
-    /// Everything its runtime is asked takes longer by up to this.
+    /// Sets the maximum extra delay of each runtime call.
     pub fn set_slower(&self, by: Duration) {
         self.inner.lock().slower_by = by;
     }
 
-    /// Its runtime refuses everything, or does not any more.
+    /// Sets whether every runtime call fails.
     pub fn set_refusing(&self, is_refusing: bool) {
         self.inner.lock().is_refusing = is_refusing;
     }
 
-    /// The power goes: every container ends.
+    /// Simulates a power loss, which kills every container.
     pub fn lose_power(&self) {
         self.inner.lock().boots += 1;
         let running: Vec<Key> = {
@@ -206,7 +206,7 @@ impl Machine {
         }
     }
 
-    /// What it holds; the same value as long as nothing changes.
+    /// A snapshot of the machine's containers. The `Arc` is reused until they change.
     #[must_use]
     pub fn view(&self) -> Arc<Vec<ContainerView>> {
         let mut inner = self.inner.lock();
@@ -224,8 +224,8 @@ impl Machine {
         view
     }
 
-    /// What follows when a container has begun to run.
-    fn live(&self, key: &Key, id: &str, behaviour: Behaviour) {
+    /// Schedules the exit or the health changes of a container that has just started.
+    fn schedule_behaviour(&self, key: &Key, id: &str, behaviour: Behaviour) {
         let (after, exit) = match behaviour {
             Behaviour::Ends { after, exit } => (after, exit),
             Behaviour::Crashes => {
@@ -236,8 +236,11 @@ impl Machine {
                     inner.rng.random_range(1..=139),
                 )
             }
-            Behaviour::Sickens { after } => return self.sicken(key, id, after),
-            Behaviour::Runs | Behaviour::Deaf | Behaviour::NoImage | Behaviour::NoStart => return,
+            Behaviour::TurnsUnhealthy { after } => return self.schedule_unhealthy(key, id, after),
+            Behaviour::Runs
+            | Behaviour::IgnoresSigterm
+            | Behaviour::NoImage
+            | Behaviour::NoStart => return,
         };
         let (machine, key, id) = (self.clone(), key.clone(), id.to_owned());
         tokio::spawn(async move {
@@ -248,8 +251,8 @@ impl Machine {
         });
     }
 
-    /// It becomes unhealthy, and recovers, if it still runs then.
-    fn sicken(&self, key: &Key, id: &str, after: Duration) {
+    /// Makes the container unhealthy and later healthy again, if it is still running.
+    fn schedule_unhealthy(&self, key: &Key, id: &str, after: Duration) {
         let (machine, key, id) = (self.clone(), key.clone(), id.to_owned());
         tokio::spawn(async move {
             for health in [HealthStatus::Unhealthy, HealthStatus::Healthy] {
@@ -270,7 +273,7 @@ impl Machine {
             .is_some_and(|container| container.id == id)
     }
 
-    /// A container begins to run, unless something else happened to it meanwhile.
+    /// Starts a container, if it is still in the `Created` state.
     fn begin(&self, key: &Key) {
         let begun = self.change(key, |container, now| {
             if container.state != Seen::Created {
@@ -283,16 +286,16 @@ impl Machine {
         });
         if let Some((id, behaviour)) = begun {
             let task = key.task.to_string();
-            self.trace.tell(Event::ContainerStarted {
+            self.trace.record(Event::ContainerStarted {
                 host: self.number,
                 id: id.clone(),
                 task,
             });
-            self.live(key, &id, behaviour);
+            self.schedule_behaviour(key, &id, behaviour);
         }
     }
 
-    /// A container that runs ends.
+    /// Makes a running container exit with `code`.
     fn end(&self, key: &Key, code: i32) {
         let at_ms = i64::try_from(self.clock.wall_ms()).unwrap_or(i64::MAX);
         let ended = self.change(key, |container, now| {
@@ -311,7 +314,7 @@ impl Machine {
             Some(container.id.clone())
         });
         if let Some(id) = ended {
-            self.trace.tell(Event::ContainerEnded {
+            self.trace.record(Event::ContainerEnded {
                 host: self.number,
                 id,
                 exit: code,
@@ -340,9 +343,12 @@ impl Machine {
 impl Inner {
     fn changed(&mut self) {
         self.view = None;
-        // An agent that is gone holds no end of its poke any more.
-        self.pokes.retain(|poke| Arc::strong_count(poke) > 1);
-        self.pokes.iter().for_each(|poke| poke.notify_one());
+        // Drop the notifiers of dead agents, which no longer hold a reference.
+        self.watchers
+            .retain(|watcher| Arc::strong_count(watcher) > 1);
+        self.watchers
+            .iter()
+            .for_each(|watcher| watcher.notify_one());
     }
 
     fn find(&self, id: &str) -> Option<(Key, &Container)> {
@@ -367,7 +373,7 @@ impl Container {
         }
     }
 
-    /// What promises see: containers that ran.
+    /// A snapshot for the invariants, or `None` if the container never started.
     fn view(&self) -> Option<ContainerView> {
         let exit = match &self.state {
             Seen::Exited(exit) => exit.code.unwrap_or(0),

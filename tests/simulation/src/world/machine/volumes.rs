@@ -1,4 +1,4 @@
-//! The steps of volume jobs. They check nothing themselves, so that the control plane alone has to keep the writes.
+//! Simulates the agent's steps of volume jobs. The steps have no safety checks, so the control plane alone must prevent lost writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use super::Machine;
 /// One copy of a sticky volume.
 #[derive(Clone, Default)]
 pub(super) struct DiskCopy {
-    /// The number of containers, on any machine, whose writes it has.
+    /// The number of container runs, on any machine, whose writes this copy contains.
     pub(super) writes: u64,
-    /// A container was made with this very copy.
+    /// Whether a container has mounted this copy.
     pub(super) was_mounted: bool,
     pub(super) mark: Option<CopyMark>,
     /// The job that created it.
@@ -28,7 +28,7 @@ pub(super) struct DiskCopy {
 }
 
 impl Machine {
-    /// For one life of its agent.
+    /// Creates the volume job runner for one incarnation of the agent.
     #[must_use]
     pub fn volume_runner(&self) -> VolumeRunner {
         let (machine, begun) = (self.clone(), Mutex::new(BTreeMap::new()));
@@ -48,7 +48,7 @@ impl Machine {
         })
     }
 
-    /// A tree is the number that its copy held.
+    /// Executes a step, and returns its end time and report. The `tree` of a saved volume is simply the copy's number of writes.
     fn do_step(&self, step: &VolumeStep) -> (Instant, VolumeStepReport) {
         let (mut inner, volume) = (self.inner.lock(), &step.volumes[0]);
         let (key, mut report) = (
@@ -100,7 +100,7 @@ impl Machine {
         )
     }
 
-    /// How many containers have written here, and of how many this copy has the writes.
+    /// Returns the number of writes made on this machine, and the number of writes that the given copy contains.
     #[must_use]
     pub fn writes(&self, name: &str, generation: u64) -> (u64, u64) {
         let inner = self.inner.lock();
@@ -113,7 +113,7 @@ impl Machine {
         )
     }
 
-    /// The greatest number of containers whose writes one copy here has.
+    /// The highest number of writes that any copy on this machine contains.
     #[must_use]
     pub fn most_writes(&self) -> u64 {
         self.inner
@@ -139,7 +139,7 @@ impl Machine {
             .is_some_and(|it| it.is_superseded)
     }
 
-    /// Whether a copy was deleted after a container had been made with it.
+    /// Whether a copy was deleted after a container had mounted it.
     #[must_use]
     pub fn has_deleted_writes(&self) -> bool {
         self.inner.lock().has_deleted_writes

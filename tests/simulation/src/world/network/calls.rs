@@ -1,4 +1,4 @@
-//! Single calls: one question, one answer. Either can be lost, late or out of order, and a question can arrive twice.
+//! Simulates unary gRPC calls. A request or response can be lost, delayed or reordered, and a request can be duplicated.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
 
-use super::{Fate, Network, Served};
-use crate::world::{Life, Place};
+use super::{Delivery, Network, Server};
+use crate::world::{Incarnation, Place};
 
-/// The header in which a caller says how long it waits.
+/// The header that carries the caller's timeout.
 const TIMEOUT: &str = "grpc-timeout";
 
 /// A call's name: the last part of its path.
@@ -23,8 +23,8 @@ pub(super) fn method(request: &Request<Body>) -> String {
     path.rsplit('/').next().unwrap_or(path).to_owned()
 }
 
-/// How long the caller waits, if it says so.
-pub(super) fn patience(headers: &HeaderMap) -> Option<Duration> {
+/// Parses the caller's timeout, if the request has one.
+pub(super) fn time_limit(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(TIMEOUT)?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let count: u64 = digits.parse().ok()?;
@@ -39,14 +39,14 @@ pub(super) fn patience(headers: &HeaderMap) -> Option<Duration> {
     })
 }
 
-/// An answer, whole.
-struct Whole {
+/// A fully buffered response.
+struct BufferedResponse {
     head: response::Parts,
     body: Bytes,
     trailers: Option<HeaderMap>,
 }
 
-impl Whole {
+impl BufferedResponse {
     async fn read(response: Response<Body>) -> Result<Self, Status> {
         let (head, body) = response.into_parts();
         let collected = body.collect().await?;
@@ -68,12 +68,12 @@ impl Whole {
     }
 }
 
-/// A caller that goes away resets its call: the one who answers hears of it a moment later, unless the way is cut.
+/// Cancels the server's handler when the caller drops the call. The cancellation crosses the network, so it is delayed and may be lost.
 struct Reset {
     network: Network,
     from: Place,
     to: Place,
-    answering: AbortHandle,
+    handler: AbortHandle,
     is_done: bool,
 }
 
@@ -86,20 +86,20 @@ impl Drop for Reset {
             return;
         }
         let (network, from, to) = (self.network.clone(), self.from, self.to);
-        let answering = self.answering.clone();
+        let handler = self.handler.clone();
         runtime.spawn(async move {
-            if network.travel(from, to).await == Fate::Arrived {
-                answering.abort();
+            if network.transmit(from, to).await == Delivery::Arrived {
+                handler.abort();
             }
         });
     }
 }
 
 impl Network {
-    /// Carries one question and its answer.
-    pub(super) async fn ask(
+    /// Delivers one request and returns its response.
+    pub(super) async fn unary_call(
         &self,
-        from: &Life,
+        from: &Incarnation,
         address: &str,
         method: &str,
         request: Request<Body>,
@@ -107,87 +107,92 @@ impl Network {
         let (here, there) = (from.place, Self::place(address)?);
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        let question = || {
+        let request_copy = || {
             let mut request = Request::new(Body::new(Full::new(body.clone())));
             *request.method_mut() = head.method.clone();
             *request.uri_mut() = head.uri.clone();
             *request.headers_mut() = head.headers.clone();
             request
         };
-        if self.travel(here, there).await == Fate::Lost || self.is_firewalled(here) {
+        if self.transmit(here, there).await == Delivery::Lost || self.is_firewalled(here) {
             self.trace
                 .note(format_args!("{from}>{there} {method} lost"));
-            return self.given_up(here, there).await;
+            return self.time_out(here, there).await;
         }
         let Some(server) = self.server(address) else {
-            return match self.travel(there, here).await {
-                Fate::Arrived => Err(Status::unavailable("connection refused")),
-                Fate::Lost => self.given_up(here, there).await,
+            return match self.transmit(there, here).await {
+                Delivery::Arrived => Err(Status::unavailable("connection refused")),
+                Delivery::Lost => self.time_out(here, there).await,
             };
         };
         self.trace.note(format_args!(
             "{from}>{} {method} {}",
-            server.life,
+            server.incarnation,
             body.len()
         ));
-        if self.draw(|rng, weather| rng.random_range(0..1000) < weather.twice_permille) {
-            self.again(from, &server, question());
+        if self.draw(|rng, conditions| rng.random_range(0..1000) < conditions.twice_permille) {
+            self.again(from, &server, request_copy());
         }
-        let mut answering = answer(&server, question());
+        let mut handler = answer(&server, request_copy());
         let mut reset = Reset {
             network: self.clone(),
             from: here,
             to: there,
-            answering: answering.abort_handle(),
+            handler: handler.abort_handle(),
             is_done: false,
         };
-        let answered = (&mut answering).await;
+        let answered = (&mut handler).await;
         reset.is_done = true;
-        if self.travel(there, here).await == Fate::Lost {
-            self.trace
-                .note(format_args!("{}>{from} {method} answer lost", server.life));
-            return self.given_up(there, here).await;
+        if self.transmit(there, here).await == Delivery::Lost {
+            self.trace.note(format_args!(
+                "{}>{from} {method} answer lost",
+                server.incarnation
+            ));
+            return self.time_out(there, here).await;
         }
         match answered {
-            Ok(Some(whole)) => {
-                let whole = whole?;
+            Ok(Some(buffered)) => {
+                let buffered = buffered?;
                 self.trace.note(format_args!(
                     "{}>{from} {method} {}",
-                    server.life,
-                    whole.body.len()
+                    server.incarnation,
+                    buffered.body.len()
                 ));
-                Ok(whole.into_response())
+                Ok(buffered.into_response())
             }
             _ => Err(Status::unavailable("connection reset")),
         }
     }
 
-    /// The same question arrives once more, some time later; nobody waits for the second answer.
-    fn again(&self, from: &Life, server: &Served, question: Request<Body>) {
+    /// Delivers a duplicate of the request after a delay, and discards the response.
+    fn again(&self, from: &Incarnation, server: &Server, request_copy: Request<Body>) {
         let (network, server, from) = (self.clone(), server.clone(), from.place);
         tokio::spawn(async move {
-            if network.travel(from, server.life.place).await == Fate::Arrived {
+            if network.transmit(from, server.incarnation.place).await == Delivery::Arrived {
                 network
                     .trace
-                    .note(format_args!("{from}>{} again", server.life));
-                let _ = answer(&server, question).await;
+                    .note(format_args!("{from}>{} again", server.incarnation));
+                let _ = answer(&server, request_copy).await;
             }
         });
     }
 }
 
-/// Has a question answered for as long as the one who answers lives.
-fn answer(server: &Served, question: Request<Body>) -> JoinHandle<Option<Result<Whole, Status>>> {
+/// Spawns the server's handler. The task returns `None` if the server dies first.
+fn answer(
+    server: &Server,
+    request_copy: Request<Body>,
+) -> JoinHandle<Option<Result<BufferedResponse, Status>>> {
     let server = server.clone();
     tokio::spawn(async move {
         let answered = async {
-            let Ok(response) = server.routes.oneshot(question).await;
-            Whole::read(response).await
+            let Ok(response) = server.routes.oneshot(request_copy).await;
+            BufferedResponse::read(response).await
         };
         tokio::select! {
             biased;
-            () = server.life.over() => None,
-            whole = answered => Some(whole),
+            () = server.incarnation.over() => None,
+            buffered = answered => Some(buffered),
         }
     })
 }

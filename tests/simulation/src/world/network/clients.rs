@@ -1,62 +1,62 @@
-//! Calls of clients: they speak to a node's gateway, beyond the sockets and signatures that stay out of the simulation.
+//! Simulates the network for client calls, which go directly to a node's gateway. Sockets and request signing are not simulated.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{Fate, Network};
-use crate::world::{Life, Place};
+use super::{Delivery, Network};
+use crate::world::{Incarnation, Place};
 
-/// The longest a client waits for an answer that could still come, beyond what the node was told.
-const ON_THE_WAY: Duration = Duration::from_secs(1);
+/// How long a client waits beyond the node's deadline, for a response that may be in transit.
+const TRANSIT_ALLOWANCE: Duration = Duration::from_secs(1);
 
-/// How a client's call fared.
+/// The network-level result of a client's call.
 #[derive(Debug)]
 pub enum Reached<T> {
-    /// The answer.
+    /// The node responded.
     Answered(T),
-    /// Nothing listens there.
+    /// The connection was refused, because the node is down.
     Refused,
-    /// Nothing came back.
+    /// No response arrived.
     Silence,
 }
 
 impl Network {
-    /// Brings a client's question to a node, has it answered for as long as that node lives, and brings the answer back.
+    /// Delivers a client's request to a node and returns the response. `answer` creates the handler, which is cancelled if the node dies.
     pub async fn reach<T, F>(
         &self,
         client: Place,
         node: Place,
-        patience: Duration,
-        answer: impl FnOnce() -> Option<(Life, F)>,
+        time_limit: Duration,
+        answer: impl FnOnce() -> Option<(Incarnation, F)>,
     ) -> Reached<T>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
         let exchanged = async {
-            if self.travel(client, node).await == Fate::Lost {
+            if self.transmit(client, node).await == Delivery::Lost {
                 return std::future::pending().await;
             }
-            let Some((life, answering)) = answer() else {
+            let Some((incarnation, handler)) = answer() else {
                 return Reached::Refused;
             };
-            // A call goes on though its caller has gone: a listener does not always notice.
-            let answering = tokio::spawn(async move {
+            // The handler continues after the client gives up, because a real listener does not always notice a disconnect.
+            let handler = tokio::spawn(async move {
                 tokio::select! {
                     biased;
-                    () = life.over() => None,
-                    answer = answering => Some(answer),
+                    () = incarnation.over() => None,
+                    answer = handler => Some(answer),
                 }
             });
-            let answered = answering.await.ok().flatten();
-            match (self.travel(node, client).await, answered) {
-                (Fate::Arrived, Some(answer)) => Reached::Answered(answer),
-                (Fate::Arrived, None) => Reached::Silence,
-                (Fate::Lost, _) => std::future::pending().await,
+            let answered = handler.await.ok().flatten();
+            match (self.transmit(node, client).await, answered) {
+                (Delivery::Arrived, Some(answer)) => Reached::Answered(answer),
+                (Delivery::Arrived, None) => Reached::Silence,
+                (Delivery::Lost, _) => std::future::pending().await,
             }
         };
-        timeout(patience + ON_THE_WAY, exchanged)
+        timeout(time_limit + TRANSIT_ALLOWANCE, exchanged)
             .await
             .unwrap_or(Reached::Silence)
     }

@@ -1,9 +1,8 @@
-//! The network between all places: who can reach whom, how long a message takes, and what gets lost. [`calls`] carries single
-//! questions, [`streams`] long conversations; both decide here.
+//! The simulated network, with partitions, delays and message loss. [`calls`] carries unary calls, and [`streams`] carries streaming calls.
 //!
-//! A message that finds its way cut is lost if it belongs to a single call, and waits for the way to open if it belongs to a stream, as
-//! TCP sends again; a stream that waits for too long breaks, as a connection does whose probes stay unanswered. Only the one who opened it probes:
-//! what he had sent by then arrives all the same, however late.
+//! A *link* is one direction between two places. On a cut link, a unary message is lost. A stream's message waits for the link to
+//! heal, as with TCP retransmission. A stream that waits too long breaks, as with unanswered keepalive probes. Only the caller
+//! sends probes, and the data that it had already sent still arrives, however late.
 
 mod calls;
 mod clients;
@@ -26,46 +25,48 @@ use tonic::{Status, TimeoutExpired};
 use tower::service_fn;
 use tower::util::BoxCloneSyncService;
 
-use super::{Life, Place};
+use super::{Incarnation, Place};
 use crate::trace::Trace;
 
+#[doc(hidden)]
+pub use NetworkConditions as Weather;
 pub use clients::Reached;
 
-/// Carries calls to one address, in the form in which the product's clients take it.
+/// A transport to one address, in the form that the product's gRPC clients accept.
 pub type Wire = BoxCloneSyncService<Request<Body>, Response<Body>, Status>;
 
-/// After a cut, this long until what TCP kept back is sent again, at most.
-const SENT_AGAIN: Duration = Duration::from_millis(400);
-/// The same where a connection was given up meanwhile: TCP doubles its pauses, whether or not anybody waits.
-const SENT_AFTER_ALL: Duration = Duration::from_secs(30);
-/// How long a connection between two places goes unprobed and unanswered before either side gives it up.
-const PROBES_BETWEEN_NODES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(4));
-const PROBES_OF_AGENTS: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(80));
+/// The longest delay until TCP retransmits after a link heals.
+const RETRANSMIT_MAX: Duration = Duration::from_millis(400);
+/// The longest retransmission delay on an abandoned connection. TCP keeps doubling its backoff even if the caller has gone.
+const ABANDONED_RETRANSMIT_MAX: Duration = Duration::from_secs(30);
+/// The range of the keepalive timeout, after which a silent connection between nodes is closed.
+const NODE_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(4));
+const AGENT_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(80));
 
-/// Pace at which what is left of a dead process may try again.
-const REMAINS_TRY_AGAIN: Duration = Duration::from_secs(1);
+/// The delay before a dead process's call fails, which limits the retry rate of its leftover tasks.
+const DEAD_CALLER_DELAY: Duration = Duration::from_secs(1);
 
-/// How the network is when nothing is broken, and how often something is.
+/// The network's delays and its rates of message loss and duplication.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Weather {
+pub struct NetworkConditions {
     /// The shortest and the longest time a message takes, in microseconds.
     pub delay_us: (u64, u64),
-    /// How much longer it takes from node to node, at most: they may stand at several sites, and clients beside each.
+    /// The maximum extra delay between two nodes. It models nodes at different sites, with clients close to each node.
     #[serde(default)]
     pub apart_us: u64,
-    /// Of a thousand messages, so many take up to `late_ms`.
+    /// How many messages in a thousand are delayed by up to `late_ms`.
     pub late_permille: u32,
-    /// How long a late message takes at most.
+    /// The maximum extra delay of a late message.
     pub late_ms: u64,
-    /// Of a thousand single calls, so many get lost on their way, and as many answers. Conversations break by it now and then.
+    /// How many unary requests and responses in a thousand are lost. Loss also breaks streams occasionally.
     pub lost_permille: u32,
-    /// Of a thousand single calls, so many arrive twice.
+    /// How many unary requests in a thousand are duplicated.
     pub twice_permille: u32,
 }
 
-impl Weather {
-    /// A quiet local network.
+impl NetworkConditions {
+    /// A fast local network without loss.
     #[must_use]
     pub fn fair() -> Self {
         Self {
@@ -79,25 +80,25 @@ impl Weather {
     }
 }
 
-/// The network. Clones are the same network.
+/// A shared handle to the simulated network.
 #[derive(Clone)]
 pub struct Network {
     inner: Arc<Mutex<Inner>>,
-    /// Changes whenever a way opens or closes.
+    /// Changes whenever a link is cut or healed.
     changed: watch::Sender<u64>,
     trace: Trace,
 }
 
 struct Inner {
     rng: SmallRng,
-    weather: Weather,
-    /// Ways that are cut, and by how many faults.
+    conditions: NetworkConditions,
+    /// The cut links, each with the number of faults that cut it.
     cuts: BTreeMap<(Place, Place), u32>,
-    /// Ways that take longer, and by how much.
+    /// The slow links, each with its extra delay.
     slow: BTreeMap<(Place, Place), Duration>,
-    /// What is dropped at which node, once for each fault.
+    /// The active firewall rules, one for each fault.
     firewalled: Vec<(Place, Filter)>,
-    served: BTreeMap<String, Served>,
+    served: BTreeMap<String, Server>,
 }
 
 /// What a firewall drops.
@@ -124,27 +125,27 @@ impl Drop for Firewall {
     }
 }
 
-/// What answers at an address.
+/// The server that listens at an address.
 #[derive(Clone)]
-struct Served {
-    life: Life,
+struct Server {
+    incarnation: Incarnation,
     routes: Routes,
 }
 
-/// How a single message fared.
+/// Whether a unary message arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Delivery {
     Arrived,
     Lost,
 }
 
 impl Network {
-    /// A network with this weather.
+    /// Creates a network with the given conditions.
     #[must_use]
-    pub fn new(seed: u64, weather: Weather, trace: Trace) -> Self {
+    pub fn new(seed: u64, conditions: NetworkConditions, trace: Trace) -> Self {
         let inner = Inner {
             rng: SmallRng::seed_from_u64(seed),
-            weather,
+            conditions,
             cuts: BTreeMap::new(),
             slow: BTreeMap::new(),
             firewalled: Vec::new(),
@@ -157,30 +158,30 @@ impl Network {
         }
     }
 
-    /// From now on `routes` answer at `address`, until `life` ends.
-    pub fn serve(&self, address: &str, life: &Life, routes: Routes) {
-        let served = Served {
-            life: life.clone(),
+    /// Serves `routes` at `address` until the incarnation ends.
+    pub fn serve(&self, address: &str, incarnation: &Incarnation, routes: Routes) {
+        let served = Server {
+            incarnation: incarnation.clone(),
             routes,
         };
         self.inner.lock().served.insert(address.to_owned(), served);
     }
 
-    /// Nothing answers at `address` any more, if it was this life that did.
-    pub fn vanish(&self, address: &str, life: &Life) {
+    /// Removes the server at `address`, if it belongs to this incarnation.
+    pub fn stop_serving(&self, address: &str, incarnation: &Incarnation) {
         let mut inner = self.inner.lock();
         if inner
             .served
             .get(address)
-            .is_some_and(|served| served.life.number == life.number)
+            .is_some_and(|served| served.incarnation.number == incarnation.number)
         {
             inner.served.remove(address);
         }
     }
 
-    /// The way from a process to whatever answers at `address`.
+    /// Creates a transport from a process to `address`, without connecting first.
     #[must_use]
-    pub fn wire(&self, from: &Life, address: &str) -> Wire {
+    pub fn wire(&self, from: &Incarnation, address: &str) -> Wire {
         let (network, from, address) = (self.clone(), from.clone(), address.to_owned());
         BoxCloneSyncService::new(service_fn(move |request| {
             network
@@ -189,11 +190,11 @@ impl Network {
         }))
     }
 
-    /// The same for those who connect before they speak: fails if nothing answers there, and does not end while the way is cut.
+    /// Like [`Self::wire`], but performs a handshake first. Waits for as long as the link is cut.
     ///
     /// # Errors
-    /// If nothing answers there.
-    pub async fn connect(&self, from: &Life, address: &str) -> Result<Wire, Status> {
+    /// Fails if no server listens at `address`.
+    pub async fn connect(&self, from: &Incarnation, address: &str) -> Result<Wire, Status> {
         let (here, there) = (from.place, Self::place(address)?);
         sleep(self.delay(here, there)).await;
         self.opened(here, there).await;
@@ -207,19 +208,19 @@ impl Network {
         }
     }
 
-    /// Changes the weather.
-    pub fn set_weather(&self, weather: Weather) {
-        self.inner.lock().weather = weather;
+    /// Changes the network conditions.
+    pub fn set_conditions(&self, conditions: NetworkConditions) {
+        self.inner.lock().conditions = conditions;
     }
 
-    /// Cuts a way in one direction, once more if it is cut already.
+    /// Cuts a link in one direction. Cuts are counted, so that faults can overlap.
     pub fn cut(&self, from: Place, to: Place) {
         *self.inner.lock().cuts.entry((from, to)).or_default() += 1;
         self.changed.send_modify(|count| *count += 1);
     }
 
-    /// Takes one cut of a way back.
-    pub fn mend(&self, from: Place, to: Place) {
+    /// Undoes one cut of a link.
+    pub fn heal(&self, from: Place, to: Place) {
         {
             let mut inner = self.inner.lock();
             if let Some(cuts) = inner.cuts.get_mut(&(from, to)) {
@@ -232,7 +233,7 @@ impl Network {
         self.changed.send_modify(|count| *count += 1);
     }
 
-    /// Makes a way in one direction slower by this much; by nothing makes it as it was.
+    /// Sets the extra delay of a link in one direction. Zero removes the delay.
     pub fn slow(&self, from: Place, to: Place, by: Duration) {
         let mut inner = self.inner.lock();
         if by.is_zero() {
@@ -250,13 +251,13 @@ impl Network {
         Firewall { network, rule }
     }
 
-    /// The weather now.
+    /// The current network conditions.
     #[must_use]
-    pub fn weather(&self) -> Weather {
-        self.inner.lock().weather.clone()
+    pub fn conditions(&self) -> NetworkConditions {
+        self.inner.lock().conditions.clone()
     }
 
-    /// Whether no fault affects the way.
+    /// Whether no fault affects the link.
     #[must_use]
     pub fn is_healthy(&self, from: Place, to: Place) -> bool {
         let is_slow = self.inner.lock().slow.contains_key(&(from, to));
@@ -281,22 +282,22 @@ impl Network {
 
     async fn carry(
         self,
-        from: Life,
+        from: Incarnation,
         address: String,
         request: Request<Body>,
     ) -> Result<Response<Body>, Status> {
-        let patience = calls::patience(request.headers());
+        let time_limit = calls::time_limit(request.headers());
         let method = calls::method(&request);
         let carried = async {
             if streams::is_stream(&method) {
-                self.converse(&from, &address, &method, request).await
+                self.open_stream(&from, &address, &method, request).await
             } else {
-                self.ask(&from, &address, &method, request).await
+                self.unary_call(&from, &address, &method, request).await
             }
         };
         let answered = async {
-            match patience {
-                Some(patience) => timeout(patience, carried)
+            match time_limit {
+                Some(time_limit) => timeout(time_limit, carried)
                     .await
                     .unwrap_or_else(|_| Err(Status::cancelled(TimeoutExpired(()).to_string()))),
                 None => carried.await,
@@ -305,21 +306,21 @@ impl Network {
         tokio::select! {
             biased;
             () = from.over() => {
-                // Nobody hears this any more. It takes a while, so that remains of a process that try again do so at no great pace.
-                sleep(REMAINS_TRY_AGAIN).await;
+                // The caller's process is dead. Fail slowly, so that its leftover tasks do not retry in a busy loop.
+                sleep(DEAD_CALLER_DELAY).await;
                 Err(Status::unavailable("this process is no more"))
             }
             answer = answered => answer,
         }
     }
 
-    /// What answers at an address, if anything does.
-    fn server(&self, address: &str) -> Option<Served> {
+    /// The live server at an address, if any.
+    fn server(&self, address: &str) -> Option<Server> {
         let served = self.inner.lock().served.get(address).cloned();
-        served.filter(|served| !served.life.is_over())
+        served.filter(|served| !served.incarnation.is_over())
     }
 
-    /// Where an address is, which does not depend on whether anything answers there: `n2:6571` is at node 2.
+    /// Resolves an address, whether or not a server listens there. For example, `n2:6571` is node 2.
     fn place(address: &str) -> Result<Place, Status> {
         let node = address
             .strip_prefix('n')
@@ -333,7 +334,7 @@ impl Network {
         !self.inner.lock().cuts.contains_key(&(from, to))
     }
 
-    /// Waits until a way is open.
+    /// Waits until a link is not cut.
     async fn opened(&self, from: Place, to: Place) {
         let mut changed = self.changed.subscribe();
         while !self.is_open(from, to) {
@@ -342,50 +343,53 @@ impl Network {
         }
     }
 
-    fn draw<T>(&self, draw: impl FnOnce(&mut SmallRng, &Weather) -> T) -> T {
-        let Inner { rng, weather, .. } = &mut *self.inner.lock();
-        draw(rng, weather)
+    fn draw<T>(&self, draw: impl FnOnce(&mut SmallRng, &NetworkConditions) -> T) -> T {
+        let Inner {
+            rng, conditions, ..
+        } = &mut *self.inner.lock();
+        draw(rng, conditions)
     }
 
     /// How long the next message takes.
     fn delay(&self, from: Place, to: Place) -> Duration {
         let inner = &mut *self.inner.lock();
-        let (shortest, longest) = inner.weather.delay_us;
+        let (shortest, longest) = inner.conditions.delay_us;
         let mut delay = Duration::from_micros(inner.rng.random_range(shortest..=longest));
-        let apart = inner.weather.apart_us;
+        let apart = inner.conditions.apart_us;
         if apart > 0 && matches!((from, to), (Place::Node(_), Place::Node(_))) {
             delay += Duration::from_micros(inner.rng.random_range(apart / 2..=apart));
         }
-        if inner.rng.random_range(0..1000) < inner.weather.late_permille {
-            delay += Duration::from_millis(inner.rng.random_range(0..=inner.weather.late_ms));
+        if inner.rng.random_range(0..1000) < inner.conditions.late_permille {
+            delay += Duration::from_millis(inner.rng.random_range(0..=inner.conditions.late_ms));
         }
         delay + inner.slow.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    /// Sends one message of a single call on its way and says how it fared when it should have arrived.
-    async fn travel(&self, from: Place, to: Place) -> Fate {
-        let is_lost = self.draw(|rng, weather| rng.random_range(0..1000) < weather.lost_permille);
+    /// Waits for the transit time of one unary message, and returns whether it arrived.
+    async fn transmit(&self, from: Place, to: Place) -> Delivery {
+        let is_lost =
+            self.draw(|rng, conditions| rng.random_range(0..1000) < conditions.lost_permille);
         sleep(self.delay(from, to)).await;
         if is_lost || !self.is_open(from, to) {
-            Fate::Lost
+            Delivery::Lost
         } else {
-            Fate::Arrived
+            Delivery::Arrived
         }
     }
 
-    /// How long it takes until one side gives up a connection on which nothing comes through.
+    /// Picks the time after which a silent connection is closed.
     fn silence(&self, one: Place, other: Place) -> Duration {
         let is_agent = matches!(one, Place::Host(_)) || matches!(other, Place::Host(_));
         let (shortest, longest) = if is_agent {
-            PROBES_OF_AGENTS
+            AGENT_KEEPALIVE
         } else {
-            PROBES_BETWEEN_NODES
+            NODE_KEEPALIVE
         };
         self.draw(|rng, _| rng.random_range(shortest..=longest))
     }
 
-    /// The end of a call of which nothing was heard any more.
-    async fn given_up<T>(&self, one: Place, other: Place) -> Result<T, Status> {
+    /// Fails a call after the keepalive timeout.
+    async fn time_out<T>(&self, one: Place, other: Place) -> Result<T, Status> {
         sleep(self.silence(one, other)).await;
         Err(Status::unavailable("the connection went silent"))
     }

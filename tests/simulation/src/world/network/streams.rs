@@ -1,5 +1,5 @@
-//! Long conversations: frames keep their order in each direction. A cut holds them up; one that lasts breaks the conversation, and so
-//! does the end of either side.
+//! Simulates streaming gRPC calls. Frames stay in order in each direction, and a cut link delays them. The stream breaks if the
+//! cut lasts too long or if either process dies.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -18,58 +18,58 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
 
-use super::{Network, SENT_AFTER_ALL, SENT_AGAIN};
-use crate::world::Life;
+use super::{ABANDONED_RETRANSMIT_MAX, Network, RETRANSMIT_MAX};
+use crate::world::Incarnation;
 
-/// The calls that are conversations.
+/// The streaming methods.
 const STREAMS: [&str; 3] = ["Append", "Snapshot", "Session"];
-/// Frames on their way at once in one direction; beyond it the sender waits, as for HTTP/2's window.
+/// The maximum number of frames in flight in one direction. Beyond that the sender waits, as with HTTP/2 flow control.
 const WINDOW_FRAMES: usize = 256;
-/// TCP sends again what got lost, but not for ever: for so many messages that would be lost as single calls, one conversation breaks.
-const WORDS_PER_BREAK: u32 = 4;
+/// TCP retransmits lost data, but not indefinitely. One in this many losses breaks the stream.
+const LOSSES_PER_BREAK: u32 = 4;
 /// The largest message that passes [`super::Filter::LargeMessages`].
 const SMALL_BYTES: usize = 300;
 
-type Word = Result<Frame<Bytes>, Status>;
+type Message = Result<Frame<Bytes>, Status>;
 
-/// Whether a call is a conversation.
+/// Whether a method is a streaming call.
 pub(super) fn is_stream(method: &str) -> bool {
     STREAMS.contains(&method)
 }
 
-/// One end of a conversation's direction, as the one who listens holds it.
-struct Ear {
-    words: mpsc::UnboundedReceiver<Word>,
-    /// Ends the conversation when its caller stops to listen.
+/// The receiving end of one direction of a stream.
+struct FrameReceiver {
+    frames: mpsc::UnboundedReceiver<Message>,
+    /// Ends the stream when the caller drops the response body.
     _hold: Option<DropGuard>,
 }
 
-impl http_body::Body for Ear {
+impl http_body::Body for FrameReceiver {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Word>> {
-        self.words.poll_recv(context)
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Message>> {
+        self.frames.poll_recv(context)
     }
 }
 
-/// One direction of a conversation.
-struct Way {
+/// One direction of a stream.
+struct Direction {
     network: Network,
     method: String,
-    from: Life,
-    to: Life,
-    /// The conversation broke on the way.
+    from: Incarnation,
+    to: Incarnation,
+    /// Cancelled when the network breaks the stream.
     broken: CancellationToken,
-    /// The one who called has gone away.
+    /// Cancelled when the caller drops the stream.
     left: CancellationToken,
 }
 
 impl Network {
-    /// Carries a conversation: gives its answer's head as soon as there is one, and goes on in the background.
-    pub(super) async fn converse(
+    /// Opens a stream. Returns as soon as the response headers arrive, and forwards frames in background tasks.
+    pub(super) async fn open_stream(
         &self,
-        from: &Life,
+        from: &Incarnation,
         address: &str,
         method: &str,
         request: Request<Body>,
@@ -77,18 +77,18 @@ impl Network {
         let (here, there) = (from.place, Self::place(address)?);
         sleep(self.delay(here, there)).await;
         if !self.is_open(here, there) || !self.is_open(there, here) || self.is_firewalled(here) {
-            return self.given_up(here, there).await;
+            return self.time_out(here, there).await;
         }
         let Some(server) = self.server(address) else {
             sleep(self.delay(there, here)).await;
             return Err(Status::unavailable("connection refused"));
         };
         self.trace
-            .note(format_args!("{from}>{} {method} opens", server.life));
+            .note(format_args!("{from}>{} {method} opens", server.incarnation));
         let (broken, left) = (CancellationToken::new(), CancellationToken::new());
         let over = CancellationToken::new();
         let done = over.clone().drop_guard();
-        let way = |from: &Life, to: &Life| Way {
+        let direction = |from: &Incarnation, to: &Incarnation| Direction {
             network: self.clone(),
             method: method.to_owned(),
             from: from.clone(),
@@ -97,37 +97,45 @@ impl Network {
             left: left.clone(),
         };
         let hold = left.clone().drop_guard();
-        tokio::spawn(
-            self.clone()
-                .probe(from.clone(), server.life.clone(), broken.clone(), over),
-        );
+        tokio::spawn(self.clone().probe(
+            from.clone(),
+            server.incarnation.clone(),
+            broken.clone(),
+            over,
+        ));
         let (parts, body) = request.into_parts();
-        let (say, words) = mpsc::unbounded_channel();
-        tokio::spawn(way(from, &server.life).carry(body, say, None));
-        let request = Request::from_parts(parts, Body::new(Ear { words, _hold: None }));
+        let (sender, frames) = mpsc::unbounded_channel();
+        tokio::spawn(direction(from, &server.incarnation).carry(body, sender, None));
+        let request = Request::from_parts(
+            parts,
+            Body::new(FrameReceiver {
+                frames,
+                _hold: None,
+            }),
+        );
         let answered = tokio::select! {
             biased;
-            () = server.life.over() => Err(Status::unavailable("connection reset")),
+            () = server.incarnation.over() => Err(Status::unavailable("connection reset")),
             () = broken.cancelled() => Err(Status::unavailable("the connection went silent")),
             answered = server.routes.oneshot(request) => Ok(answered),
         };
         sleep(self.delay(there, here)).await;
         let Ok(response) = answered?;
         let (parts, body) = response.into_parts();
-        let (say, words) = mpsc::unbounded_channel();
-        tokio::spawn(way(&server.life, from).carry(body, say, Some(done)));
-        let ear = Ear {
-            words,
+        let (sender, frames) = mpsc::unbounded_channel();
+        tokio::spawn(direction(&server.incarnation, from).carry(body, sender, Some(done)));
+        let receiver = FrameReceiver {
+            frames,
             _hold: Some(hold),
         };
-        Ok(Response::from_parts(parts, Body::new(ear)))
+        Ok(Response::from_parts(parts, Body::new(receiver)))
     }
 
-    /// Breaks a conversation when the way has been cut in either direction for so long that a probe stays unanswered.
+    /// Simulates keepalive probes: breaks the stream if either direction stays cut for longer than the keepalive timeout.
     async fn probe(
         self,
-        one: Life,
-        other: Life,
+        one: Incarnation,
+        other: Incarnation,
         broken: CancellationToken,
         over: CancellationToken,
     ) {
@@ -160,15 +168,15 @@ impl Network {
     }
 }
 
-impl Way {
-    /// Carries frames from `source` until it ends or the conversation does. The answers' way has `over`, which says so to whoever watches the conversation.
+impl Direction {
+    /// Forwards frames until `source` or the stream ends. Only the response direction has `over`, which stops the keepalive task when dropped.
     async fn carry(
         self,
         mut source: Body,
-        say: mpsc::UnboundedSender<Word>,
+        sender: mpsc::UnboundedSender<Message>,
         over: Option<DropGuard>,
     ) {
-        let mut queue: VecDeque<(Instant, Option<Word>)> = VecDeque::new();
+        let mut queue: VecDeque<(Instant, Option<Message>)> = VecDeque::new();
         let mut last = Instant::now();
         let mut is_open = true;
         loop {
@@ -176,25 +184,25 @@ impl Way {
             tokio::select! {
                 biased;
                 () = self.to.over() => return,
-                () = self.from.over() => return self.reset(&say).await,
-                () = self.broken.cancelled() => return self.give_up(queue, source, &say, over).await,
-                () = self.left.cancelled() => return self.reset(&say).await,
+                () = self.from.over() => return self.reset(&sender).await,
+                () = self.broken.cancelled() => return self.give_up(queue, source, &sender, over).await,
+                () = self.left.cancelled() => return self.reset(&sender).await,
                 () = arrival(due), if due.is_some() => {
                     self.pass().await;
-                    if self.is_too_large(queue.front().and_then(|(_, word)| word.as_ref())) {
+                    if self.is_too_large(queue.front().and_then(|(_, item)| item.as_ref())) {
                         sleep(self.network.silence(self.from.place, self.to.place)).await;
                         queue.clear();
                         self.broken.cancel();
                     }
-                    if self.is_unlucky() {
+                    if self.breaks_from_loss() {
                         self.broken.cancel();
                     }
                     if self.broken.is_cancelled() {
                         continue;
                     }
-                    let Some((_, Some(word))) = queue.pop_front() else { return };
-                    self.note(&word);
-                    if say.send(word).is_err() {
+                    let Some((_, Some(item))) = queue.pop_front() else { return };
+                    self.note(&item);
+                    if sender.send(item).is_err() {
                         return;
                     }
                 }
@@ -207,26 +215,31 @@ impl Way {
         }
     }
 
-    /// The one who called has given the conversation up. He hears so at once; the other hears what was on its way to him first, and till then he goes on.
+    /// Handles a broken stream. The caller gets an error immediately. The server continues until it has received the frames in flight.
     async fn give_up(
         &self,
-        queue: VecDeque<(Instant, Option<Word>)>,
+        queue: VecDeque<(Instant, Option<Message>)>,
         source: Body,
-        say: &mpsc::UnboundedSender<Word>,
+        sender: &mpsc::UnboundedSender<Message>,
         over: Option<DropGuard>,
     ) {
         let silence = || Err(Status::unavailable("the connection went silent"));
-        let is_answers = over.is_some();
-        if is_answers {
-            let _ = say.send(silence());
+        let is_response = over.is_some();
+        if is_response {
+            let _ = sender.send(silence());
         }
         let (from, to) = (self.from.place, self.to.place);
         let arrived = async {
             self.network.opened(from, to).await;
             let again = self
                 .network
-                .draw(|rng, _| rng.random_range(Duration::ZERO..=SENT_AFTER_ALL));
-            sleep(if is_answers { SENT_AFTER_ALL } else { again }).await;
+                .draw(|rng, _| rng.random_range(Duration::ZERO..=ABANDONED_RETRANSMIT_MAX));
+            sleep(if is_response {
+                ABANDONED_RETRANSMIT_MAX
+            } else {
+                again
+            })
+            .await;
             self.network.opened(from, to).await;
         };
         tokio::select! {
@@ -235,29 +248,29 @@ impl Way {
             () = self.to.over() => return,
             () = arrived => {}
         }
-        if !is_answers {
-            for word in queue.into_iter().filter_map(|(_, word)| word) {
-                self.note(&word);
-                let _ = say.send(word);
+        if !is_response {
+            for item in queue.into_iter().filter_map(|(_, item)| item) {
+                self.note(&item);
+                let _ = sender.send(item);
             }
-            let _ = say.send(silence());
+            let _ = sender.send(silence());
         }
         drop(source);
     }
 
-    fn is_too_large(&self, word: Option<&Word>) -> bool {
-        let data = word.and_then(|word| word.as_ref().ok()?.data_ref());
+    fn is_too_large(&self, item: Option<&Message>) -> bool {
+        let data = item.and_then(|item| item.as_ref().ok()?.data_ref());
         // A leader that still commits is working, even if forwarded calls do not reach it.
         self.method != "Session"
             && data.is_some_and(|data| data.len() > SMALL_BYTES)
             && self.network.drops_large(self.from.place, self.to.place)
     }
 
-    /// Whether so much gets lost that the connection breaks before this word has come through.
-    fn is_unlucky(&self) -> bool {
-        self.network.draw(|rng, weather| {
-            let lost = weather.lost_permille;
-            lost > 0 && rng.random_range(0..1000 * WORDS_PER_BREAK) < lost
+    /// Decides at random whether packet loss breaks the connection before the next frame arrives.
+    fn breaks_from_loss(&self) -> bool {
+        self.network.draw(|rng, conditions| {
+            let lost = conditions.lost_permille;
+            lost > 0 && rng.random_range(0..1000 * LOSSES_PER_BREAK) < lost
         })
     }
 
@@ -265,7 +278,7 @@ impl Way {
         self.network.delay(self.from.place, self.to.place)
     }
 
-    /// Waits until the way is open; what was kept back arrives some time after that.
+    /// If the link is cut, waits for it to heal and then for the retransmission.
     async fn pass(&self) {
         let (from, to) = (self.from.place, self.to.place);
         if self.network.is_open(from, to) {
@@ -275,7 +288,7 @@ impl Way {
             self.network.opened(from, to).await;
             let again = self
                 .network
-                .draw(|rng, _| rng.random_range(Duration::ZERO..=SENT_AGAIN));
+                .draw(|rng, _| rng.random_range(Duration::ZERO..=RETRANSMIT_MAX));
             sleep(again).await;
         };
         tokio::select! {
@@ -286,17 +299,17 @@ impl Way {
         }
     }
 
-    /// The other side hears that this side is gone, if it can hear anything.
-    async fn reset(&self, say: &mpsc::UnboundedSender<Word>) {
+    /// Sends a connection reset to the receiver. On a cut link, the receiver notices only after the keepalive timeout.
+    async fn reset(&self, sender: &mpsc::UnboundedSender<Message>) {
         sleep(self.delay()).await;
         if !self.network.is_open(self.from.place, self.to.place) {
             let silence = self.network.silence(self.from.place, self.to.place);
             sleep(silence).await;
         }
-        let _ = say.send(Err(Status::unavailable("connection reset")));
+        let _ = sender.send(Err(Status::unavailable("connection reset")));
     }
 
-    fn note(&self, word: &Word) {
+    fn note(&self, item: &Message) {
         let Self {
             from,
             to,
@@ -304,7 +317,7 @@ impl Way {
             network,
             ..
         } = self;
-        match word {
+        match item {
             Ok(frame) => {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);
                 network

@@ -1,0 +1,4 @@
+//! Helpers for testing the invariants against hand-written histories, both valid and invalid.
+
+pub(super) mod forge;
+pub(super) mod harness;
