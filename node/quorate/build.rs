@@ -1,8 +1,8 @@
-//! Gives an optimized build its commit. Other builds have none, so that a commit does not link them again.
+//! Embeds the Git commit in release builds. Other builds omit it, so that a new commit does not relink them.
 
 use std::process::Command;
 
-/// Not a repository further up, into which the sources were only unpacked.
+/// Runs Git in this workspace's own repository. `--git-dir` avoids an enclosing repository into which the sources were only unpacked.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git")
         .arg("--git-dir=../../.git")

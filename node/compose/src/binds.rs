@@ -1,6 +1,7 @@
-//! Bind mounts of local paths. What a service writes becomes a sticky volume, and what is only read is copied to each task.
+//! Translates bind mounts of local paths. A path that a service writes becomes a sticky volume. A read-only path is copied to each task.
 //!
-//! A volume's name follows from its own path alone. One inside another is mounted there too, so every service sees one tree.
+//! A volume's name depends only on its own path. If one path lies inside another, the inner volume is also mounted inside the
+//! outer mount, so that every service sees the same tree.
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
@@ -15,21 +16,21 @@ use super::merge::clean;
 use super::mounts::{Mount, Mounts, sticky};
 use super::{Reader, unique};
 
-/// On a sticky volume that the file does not name: the path that it stands for.
+/// A label on a sticky volume that has no name in the Compose file. Its value is the path that the volume replaces.
 pub const SOURCE_LABEL: &str = "quorate.compose.source";
-/// Files that programs write, although they may hold text.
+/// Name endings of files that programs write. These files count as data even if they contain text.
 const DATA_ENDINGS: [&str; 6] = [".db", ".sqlite", ".sqlite3", ".log", ".rdb", "acme.json"];
 
-/// The first content of a volume.
+/// Local files that become the initial content of a volume.
 #[derive(Clone, Default)]
 pub struct Seed {
     /// A directory, or a file, which gets the name [`Seed::FILE`].
     pub path: PathBuf,
-    /// It is for a sticky volume, and so is sent once.
+    /// Whether the seed fills a sticky volume, and so is uploaded only once.
     pub is_data: bool,
-    /// Relative paths on which something else is mounted. They exist, and are empty.
+    /// Relative paths on which something else is mounted. They are created empty.
     pub mount_points: BTreeSet<PathBuf>,
-    /// Those of them that are files.
+    /// The mount points that are files rather than directories.
     pub mounted_files: BTreeSet<PathBuf>,
 }
 
@@ -43,7 +44,7 @@ fn has_content(path: &Path) -> bool {
 
 const SQLITE_HEADER: &[u8] = b"SQLite format";
 
-/// Empty if the file cannot be read.
+/// Reads the first bytes of a file. The result is empty if the file cannot be read.
 fn header(path: &Path) -> Vec<u8> {
     let mut start = Vec::new();
     let _ = std::fs::File::open(path)
@@ -51,7 +52,7 @@ fn header(path: &Path) -> Vec<u8> {
     start
 }
 
-/// An empty file is judged by its name.
+/// Detects an SQLite database by its header, or by its extension if the file is empty.
 fn may_be_sqlite(path: &Path) -> bool {
     match &*header(path) {
         [] => path
@@ -61,7 +62,8 @@ fn may_be_sqlite(path: &Path) -> bool {
     }
 }
 
-/// Most files that are mounted without `:ro` are configuration.
+/// Whether the service is expected to write to the path. A single file without `:ro` is usually configuration, so a file counts
+/// only with an explicit `:rw` or if it looks like data.
 fn is_data(path: &Path, mount: &Value) -> bool {
     mount["read_only"] != true
         && (!path.is_file()
@@ -73,7 +75,7 @@ fn is_data(path: &Path, mount: &Value) -> bool {
 }
 
 impl Reader {
-    /// Looks at disabled services too, so that a profile does not change where data is.
+    /// Finds the local paths that become sticky volumes. Disabled services count too, so that a profile does not change where data is stored.
     pub(super) fn find_data(&mut self, services: &mut [(String, Item)], uses_pwd: bool) {
         let mut local = Vec::new();
         for mount in services
@@ -86,7 +88,8 @@ impl Reader {
                 mount["read_only"] =
                     matches!(&*text.to_lowercase(), "true" | "yes" | "on" | "y").into();
             }
-            // A path that is the same on both sides is meant for the machine's engine.
+            // Paths built from `$PWD` become relative. A mount with equal source and target is left alone, because it is meant
+            // for the machine's Docker.
             if uses_pwd
                 && mount["source"] != mount["target"]
                 && self.directory.parent().is_some()
@@ -106,7 +109,7 @@ impl Reader {
             }
         }
         for (is_written, path, source) in &local {
-            // In a project's own directory, what exists is its source code.
+            // A path below a writable directory is normally data too. But existing content in the project's own directory is source code.
             let holds = |parent: &PathBuf| {
                 path.starts_with(parent)
                     && (path == parent
@@ -137,15 +140,16 @@ impl Reader {
             );
         if source.starts_with('/') && !is_of_project && !self.data.contains_key(&path) {
             if !is_system_path(&path) {
-                self.project
-                    .notes
-                    .differs(&mount.item, "a path of the instance, not of this machine");
+                self.project.notes.differs(
+                    &mount.item,
+                    "this is a path on the instance, not on this machine",
+                );
                 mounts.has_host_data |= !mount.is_read_only;
                 if path.starts_with(&self.directory)
                     && self.directory.parent().is_some()
                     && has_content(&path)
                 {
-                    self.project.notes.risk(&mount.item, "the instance may not have this data, and an absolute path is not sent; start it with ./");
+                    self.project.notes.risk(&mount.item, "an absolute path is not uploaded, so the instance may not have this data; to upload it, use a path that starts with ./");
                 }
             }
             mounts.add(
@@ -157,7 +161,7 @@ impl Reader {
         match path.metadata() {
             Ok(found) if !found.is_dir() && !found.is_file() => {
                 return Err(mount.item.error(format!(
-                    "{source} is no file and no directory, so it cannot be sent to an instance"
+                    "{source} is neither a file nor a directory, so it cannot be sent to an instance"
                 )));
             }
             _ if self.data.contains_key(&path) => {}
@@ -165,7 +169,7 @@ impl Reader {
                 if !mount.is_read_only {
                     self.project
                         .notes
-                        .differs(&mount.item, "read-only, unless you add :rw");
+                        .differs(&mount.item, "mounted read-only, unless you add :rw");
                 }
                 return self.file(&path, None, mount, mounts);
             }
@@ -175,9 +179,10 @@ impl Reader {
             }
             Err(_) => {
                 if !self.data.keys().any(|it| it.starts_with(&path)) {
-                    self.project
-                        .notes
-                        .differs(&mount.item, "missing here, so empty");
+                    self.project.notes.differs(
+                        &mount.item,
+                        "the path does not exist on this machine, so the mount is empty",
+                    );
                 }
                 self.copy(&path, mount, mounts);
             }
@@ -209,7 +214,7 @@ impl Reader {
         }
     }
 
-    /// A volume of the task, with what the path holds now.
+    /// Mounts a read-only, per-task volume with a copy of the path's current content.
     pub(super) fn copy(&mut self, path: &Path, mount: &Mount, mounts: &mut Mounts) {
         let name = mounts.next_name();
         if path.is_file() {
@@ -251,7 +256,7 @@ impl Reader {
                 let why = "SQLite writes a journal beside this file, without which a crash loses data; mount the directory";
                 self.project.notes.risk(&mount.item, why);
             }
-            // A backup pauses the containers that have the volume itself.
+            // Also mount the whole volume, because a backup pauses the containers that mount the volume itself.
             mounts.add(
                 volume.clone(),
                 &Mount {
@@ -262,7 +267,7 @@ impl Reader {
             );
         }
         mounts.add(volume, mount);
-        // One that cannot be looked at must fail when it is sent.
+        // An unreadable path gets a seed too, so that the upload reports the error.
         if path.metadata().map_or_else(
             |error| error.kind() != std::io::ErrorKind::NotFound,
             |it| has_content(path) || it.uid() != 0 || it.mode() & 0o022 != 0,

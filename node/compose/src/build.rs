@@ -1,4 +1,4 @@
-//! The `build` of a service.
+//! Translates a service's `build` section into the arguments of `docker build`.
 
 use std::path::PathBuf;
 
@@ -9,25 +9,25 @@ use super::{Reader, repository_part};
 /// An image that the local engine builds.
 #[derive(Clone, Default)]
 pub struct Build {
-    /// In the cluster's registry.
+    /// The repository in the cluster's registry to which the image is pushed.
     pub repository: String,
-    /// A directory, or a URL.
+    /// The build context: a directory or a URL.
     pub context: PathBuf,
-    /// From the context.
+    /// The Dockerfile's path, relative to the context.
     pub dockerfile: PathBuf,
     pub inline_dockerfile: Option<String>,
     /// Flags of `docker build`, each with its value.
     pub flags: Vec<String>,
     /// Directories of `additional_contexts`.
     pub other_contexts: Vec<PathBuf>,
-    /// It is built also if its sources are unchanged.
+    /// Whether to build even if the sources are unchanged.
     pub is_forced: bool,
-    /// For secrets that come from variables.
+    /// Environment variables for `docker build`, which hold the values of build secrets.
     pub variables: Vec<(String, String)>,
 }
 
 impl Reader {
-    /// The image's name in the definition.
+    /// Returns the image name for the task definition, and records the service's build, if it has one.
     pub(super) fn image(&mut self, name: &str, service: &mut Item) -> Result<String> {
         let (image, mut item) = (
             service.take("image").text()?.filter(|it| !it.is_empty()),
@@ -70,9 +70,10 @@ impl Reader {
             }
             .exists()
         {
-            self.project
-                .notes
-                .differs(&item, "no Dockerfile here, so the image is pulled");
+            self.project.notes.differs(
+                &item,
+                "the Dockerfile does not exist, so the image is pulled",
+            );
             return image
                 .ok_or_else(|| item.error(format!("{} does not exist", dockerfile.display())));
         }

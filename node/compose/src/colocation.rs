@@ -1,7 +1,9 @@
 //! Keeps services that are connected by named volumes on one instance.
 //!
-//! A sticky volume goes to the instance of its first task. If `a` and `b` start apart, a service that mounts the volumes of both fits nowhere.
-//! So connected services without a volume in common all mount one more, which is empty. So does one with data in a path of its instance.
+//! A sticky volume is created on the instance of its first task. If services `a` and `b` start on different instances, a third
+//! service that mounts the volumes of both can never be placed. To prevent that, connected services that have no volume in common
+//! all mount one extra, empty sticky volume. A service that keeps data in a host path mounts the extra volume too, which pins it
+//! to its instance.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -23,7 +25,7 @@ fn sticky_volumes(service: &Service) -> BTreeSet<String> {
         .collect()
 }
 
-/// Whether the services that `own` connects to, directly or through others, lack a common volume.
+/// Whether the services connected to the volumes in `own`, directly or transitively, have no volume in common.
 fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
     let (mut reached, mut common) = (own.clone(), own.clone());
     loop {
@@ -40,7 +42,7 @@ fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
     }
 }
 
-/// The paths of the instance that it mounts, but not those that every machine provides, and whether it can write to each.
+/// Returns the host paths that the service mounts, each with whether it is writable. System paths that every machine has are excluded.
 fn host_paths(service: &Service) -> Vec<(PathBuf, bool)> {
     let points = list(&service.definition, "/containerDefinitions")
         .iter()
@@ -61,7 +63,7 @@ fn host_paths(service: &Service) -> Vec<(PathBuf, bool)> {
         .collect()
 }
 
-/// Services that share a path which one of them writes stay together.
+/// Sets `has_host_data` on services that share a host path to which at least one of them writes, so that they run together.
 fn pin_sharers(services: &mut [Service]) {
     let all = Vec::from_iter(services.iter().map(host_paths));
     for (place, service) in services

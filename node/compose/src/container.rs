@@ -1,4 +1,4 @@
-//! The task definition of a Compose service.
+//! Translates a Compose service's container settings into an ECS container definition.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::item::{Item, Result};
 use super::load::read_text;
 use super::{Reader, words};
 
-/// ECS needs a figure for memory, and Compose files seldom have one. It is a reservation, not a limit.
+/// The default memory reservation, which is not a limit. ECS requires a memory value, and Compose files seldom have one.
 const MEMORY_DEFAULT_MIB: u64 = 64;
 const TASK_CPU_MIN: u64 = 128;
 
@@ -40,7 +40,7 @@ impl Reader {
                 if key == "command" {
                     self.project
                         .notes
-                        .differs(&given, "empty, so the image's is used");
+                        .differs(&given, "empty, so the image's command is used");
                 }
             }
             container[member] = words.into();
@@ -77,7 +77,7 @@ impl Reader {
         if !rest.is_empty() {
             self.project.notes.differs(
                 item,
-                format!("ends at {rest:.1}, as in Compose, since no shell runs it"),
+                format!("the command ends at {rest:.1}, as in Compose, because no shell runs it"),
             );
         }
         Ok(words)
@@ -101,7 +101,8 @@ impl Reader {
         })
     }
 
-    /// Those that are `written` win over the files, which can use them and each other.
+    /// Merges assignments from `files` with the inline assignments in `written`, which take precedence. A file can refer to
+    /// inline values and to values from earlier files.
     fn assignments(
         &mut self,
         files: Item,
@@ -202,7 +203,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Placement gives a task GPUs of its own, so `all` is one.
+    /// Translates GPU requests. A task gets its GPUs exclusively, so `all` is translated to one GPU.
     fn gpus(&mut self, requests: Vec<Item>) -> Value {
         let count = |request: &Item| {
             request.value["device_ids"]
@@ -213,14 +214,15 @@ impl Reader {
         };
         let total = requests.iter().map(count).fold(0, u64::saturating_add);
         requests.first().map_or(Value::Null, |first| {
-            self.project
-                .notes
-                .differs(first, format!("{total} of the instance's GPUs"));
+            self.project.notes.differs(
+                first,
+                format!("the task reserves {total} of the instance's GPUs"),
+            );
             json!([{"type": "GPU", "value": total.to_string()}])
         })
     }
 
-    /// Returns the task's CPU limit.
+    /// Sets the container's memory, CPU and GPU requirements. Returns the task's CPU limit.
     pub(super) fn resources(
         &mut self,
         item: &mut Item,
@@ -295,7 +297,7 @@ fn add_linux_settings(item: &mut Item, container: &mut Value) -> Result<()> {
     let devices = item.take("devices").texts()?;
     if let Some(name) = devices.iter().find(|it| !it.starts_with('/')) {
         return Err(item.error(format!(
-            "the device {name:.64} is no path; for a GPU, use `gpus`"
+            "the device {name:.64} is not an absolute path; for a GPU, use `gpus`"
         )));
     }
     container["systemControls"] = texts_by_key(item.take("sysctls"))?
@@ -331,7 +333,7 @@ fn ulimit((name, mut item): (String, Item)) -> Result<Value> {
     } else {
         [item.clone(), item]
     };
-    // Beyond ECS's range there is only "unlimited".
+    // A value beyond ECS's 32-bit range becomes -1, which means unlimited.
     let limit = |it: Item| {
         Ok::<_, String>(
             it.parse::<i64>("a number")?
@@ -341,7 +343,7 @@ fn ulimit((name, mut item): (String, Item)) -> Result<Value> {
     Ok(json!({"name": name, "softLimit": limit(soft)?, "hardLimit": limit(hard)?}))
 }
 
-/// `HOST[:CONTAINER[:rwm]]`.
+/// Parses `HOST[:CONTAINER[:rwm]]`.
 fn device(text: &str) -> Value {
     let parts: Vec<&str> = text.split(':').collect();
     let allowed = [('r', "read"), ('w', "write"), ('m', "mknod")]

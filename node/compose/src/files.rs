@@ -1,4 +1,5 @@
-//! Secrets, configs and mounted files. A small text goes through Secrets Manager, and any other file through the registry.
+//! Translates secrets, configs and mounted files. A small text file is delivered through Secrets Manager, and any other file
+//! through the registry.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -15,7 +16,7 @@ const VALUE_MAX_BYTES: u64 = 65_536;
 const DEFAULT_MODE: u32 = 0o644;
 
 impl Reader {
-    /// `secret` is its name in Secrets Manager, if the file declares it.
+    /// Mounts a local file. If the Compose file declares it as a secret or config, `secret` is its name in Secrets Manager.
     pub(super) fn file(
         &mut self,
         path: &Path,
@@ -26,7 +27,7 @@ impl Reader {
         let found = path
             .metadata()
             .map_err(|error| mount.item.error(format!("{}: {error}", path.display())))?;
-        // Secrets are on a file system that may forbid programs.
+        // An executable is copied unless it is a declared secret, because the file system for secrets may forbid execution.
         let fits = found.is_file()
             && (1..=VALUE_MAX_BYTES).contains(&found.len())
             && (secret.as_ref().is_some_and(|it| it.contains("/secrets/"))
@@ -35,13 +36,13 @@ impl Reader {
             if secret.is_some_and(|it| it.contains("/secrets/")) && found.len() > 0 {
                 self.project.notes.differs(
                     &mount.item,
-                    "not encrypted, since it is no text of up to 64 KiB",
+                    "stored unencrypted, because only text of up to 64 KiB can be stored as a secret",
                 );
             }
             self.copy(path, mount, mounts);
             return Ok(());
         };
-        // Whoever runs `up` is seldom the container's user, so a declared secret stays readable.
+        // A declared secret keeps the default, readable mode, because the user who runs `up` is seldom the container's user.
         if secret.is_none() && found.mode() & 0o777 != DEFAULT_MODE {
             self.extensions.file_modes.insert(
                 mount.target.clone(),
@@ -67,7 +68,7 @@ impl Reader {
         Ok(())
     }
 
-    /// An item of a service's `secrets` or `configs`. An external one must exist under its own name.
+    /// Translates an item of a service's `secrets` or `configs`. An external item must already exist in Secrets Manager under its own name.
     pub(super) fn secret(
         &mut self,
         section: &'static str,

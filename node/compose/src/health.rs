@@ -5,12 +5,14 @@ use serde_json::{Value, json};
 use super::Reader;
 use super::item::{Item, Result};
 
-/// Compose's default. ECS's is 5.
+/// Compose's default timeout of a health check. ECS's default is 5 seconds.
 const TIMEOUT_S: u32 = 30;
 
 impl Reader {
-    /// The image's check counts only if the file asks for it: it often fails in a worker that shares a web server's image, and a task that is unhealthy is
-    /// replaced. The definition has values within ECS's ranges, and the extensions those that differ.
+    /// Translates `healthcheck`. Timings are clamped to ECS's ranges, and exact values that differ are stored in the extensions.
+    ///
+    /// The image's own check is used only if the Compose file asks for it. That check often fails in a worker that shares a web
+    /// server's image, and ECS replaces an unhealthy task.
     pub(super) fn health_check(&mut self, mut item: Item, is_awaited: bool) -> Result<Value> {
         let test = item.take("test");
         let command = match test.value.as_str() {
@@ -24,7 +26,7 @@ impl Reader {
         if item.take("disable").is_true()? || command == ["NONE"] {
             return if is_awaited {
                 Err(item
-                    .error("it is disabled, and another service waits until this one is healthy"))
+                    .error("the health check is disabled, but another service waits until this service is healthy"))
             } else {
                 Ok(Value::Null)
             };

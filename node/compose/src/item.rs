@@ -1,4 +1,5 @@
-//! A value of a Compose file with its path. Reading a key takes it out, so whatever is left can be named as not applied.
+//! A value in a Compose file, with its key path for error messages. Reading a key removes it, so that leftover keys can be
+//! reported as not applied.
 
 use std::str::FromStr;
 
@@ -28,7 +29,7 @@ impl Item {
         }
     }
 
-    /// Null if it is missing.
+    /// Removes and returns the child `key`. Its value is null if the key is missing.
     pub(super) fn take(&mut self, key: &str) -> Self {
         let value = self
             .value
@@ -52,7 +53,7 @@ impl Item {
             .ok_or_else(|| self.error("a value is required"))
     }
 
-    /// After substitution, numbers and booleans may be texts.
+    /// Parses the value from its text, because variable substitution leaves numbers and booleans as strings.
     pub(super) fn parse<T: FromStr>(&self, expected: &str) -> Result<Option<T>> {
         self.text()?
             .map(|text| {
@@ -81,7 +82,7 @@ impl Item {
         }
     }
 
-    /// Of a size such as `512m` or `1.5gb`, rounded up.
+    /// Parses a size such as `512m` or `1.5gb` into MiB, rounded up.
     pub(super) fn mib(&self) -> Result<Option<u64>> {
         let Some(text) = self.text()?.map(|text| text.to_lowercase()) else {
             return Ok(None);
@@ -101,7 +102,7 @@ impl Item {
             .ok_or_else(|| self.error("expected a size such as 512m"))
     }
 
-    /// A single value counts as a list of one.
+    /// Returns the elements of a list. A single value counts as a list with one element.
     pub(super) fn items(self) -> Vec<Self> {
         match self.value {
             Value::Null => Vec::new(),
@@ -120,7 +121,7 @@ impl Item {
         self.items().iter().map(Self::required).collect()
     }
 
-    /// A mapping, or a list of `KEY=VALUE` and `KEY`.
+    /// Returns the entries of a mapping, or of a list of `KEY=VALUE` and `KEY`.
     pub(super) fn entries(self) -> Result<Vec<(String, Self)>> {
         let entry = |key: &str, value: Value| (key.to_owned(), self.child(key, value));
         match &self.value {
@@ -144,7 +145,7 @@ impl Item {
         }
     }
 
-    /// Null counts as true.
+    /// Reads a boolean that defaults to true.
     pub(super) fn is_not_false(&self) -> Result<bool> {
         Ok(self.value.is_null() || self.is_true()?)
     }

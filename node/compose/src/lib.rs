@@ -1,7 +1,16 @@
-//! Translates a Compose file into a [`Project`]: task definitions, secrets and ports. It makes no API call.
+//! Translates a Compose file into a [`Project`]: task definitions, secrets and ports. It makes no API call; `quorate up` applies
+//! the result.
+//!
+//! Start with [`Sources::read`], which loads the files, and [`Sources::project`], which translates them.
+//!
+//! - A *sticky volume* keeps its data on one instance, and its tasks are placed there.
+//! - A *seed* is local content that is uploaded to initialize a volume.
+//! - A *job* is a service that runs once, because another service waits for it to complete.
+//! - A *note* reports a key that is not applied as written. A *risk* is a note about possible data loss or an unreachable service.
+//! - *Extensions* are container settings that ECS lacks. They reach the agent in a Docker label.
 #![expect(
     missing_docs,
-    reason = "the Compose specification documents what has its names"
+    reason = "items named after Compose keys are documented by the Compose specification"
 )]
 
 mod binds;
@@ -44,7 +53,7 @@ pub use self::service::{Condition, Dependency, Service};
 pub use self::unnamed::IMAGE_SOURCE;
 use self::variables::Variables;
 
-/// In Compose's order of preference.
+/// The default file names, in Compose's order of preference.
 const FILE_NAMES: [&str; 4] = [
     "compose.yaml",
     "compose.yml",
@@ -61,14 +70,14 @@ const SERVICES_MAX: usize = 100;
 /// A DNS label's limit, which also holds for `PROJECT-SERVICE`.
 const NAME_MAX: usize = 63;
 
-/// What a file asks for. One without services is a project that is removed.
+/// The resources that a Compose file describes. Applying a project without services removes the project.
 #[derive(Default)]
 pub struct Project {
-    /// In the names of resources.
+    /// The DNS-safe project name, used in the names of resources.
     pub name: String,
-    /// As Compose has it. Two of these can have one `name`.
+    /// The project name as Docker Compose spells it. Different written names can map to the same `name`.
     pub written_name: String,
-    /// Each after those that it depends on.
+    /// The enabled services, each after the services that it depends on.
     pub services: Vec<Service>,
     /// The families of the services whose profiles are not enabled.
     pub disabled: Vec<String>,
@@ -76,16 +85,16 @@ pub struct Project {
     pub secrets: BTreeMap<String, String>,
     /// Every key that is not applied as written, with the reason.
     pub notes: Notes,
-    /// By their full names.
+    /// The networks, by their full names.
     pub networks: BTreeMap<String, Network>,
-    /// By the image that the definitions have in their place.
+    /// The builds, by the placeholder image name that the task definitions use.
     pub builds: BTreeMap<String, Build>,
-    /// By the name of their volume.
+    /// The initial content of volumes, by volume name.
     pub seeds: BTreeMap<String, Seed>,
 }
 
 impl Project {
-    /// One without services.
+    /// Creates a project without services.
     pub fn named(name: &str) -> Result<Self> {
         let written = name.to_lowercase().replace(
             |one: char| !one.is_ascii_alphanumeric() && !"-_".contains(one),
@@ -115,14 +124,14 @@ impl Project {
 /// Which project to read.
 #[derive(Default)]
 pub struct Selection {
-    /// Without any, those of `COMPOSE_FILE`, or the usual ones in `directory` or above it.
+    /// The Compose files. If this is empty, `COMPOSE_FILE` is used, or else the default files in `directory` or a parent.
     pub files: Vec<PathBuf>,
     pub directory: PathBuf,
-    /// In place of that of the first file.
+    /// The base for relative paths. The default is the directory of the first file.
     pub project_directory: Option<PathBuf>,
     pub env_files: Vec<PathBuf>,
     pub name: Option<String>,
-    /// The process's. They win over those of env files.
+    /// The process's environment variables. They override the variables of env files.
     pub variables: BTreeMap<String, String>,
 }
 
@@ -135,22 +144,22 @@ pub struct Sources {
     variables: Variables,
 }
 
-/// What reading one service needs of the whole file.
+/// The project-wide state that is needed while each service is translated.
 struct Reader {
     project: Project,
     directory: PathBuf,
     variables: Variables,
     /// The top-level `volumes`, `networks`, `secrets` and `configs`, by section and name.
     declared: BTreeMap<(&'static str, String), Item>,
-    /// The local paths that become sticky volumes, each with how it is written.
+    /// The local paths that become sticky volumes, each with its spelling in the Compose file.
     data: BTreeMap<PathBuf, String>,
     /// The whole document, for searches.
     text: String,
-    /// Of the service that is being read.
+    /// The extensions of the service that is being translated.
     extensions: Extensions,
 }
 
-/// Lower case, with hyphens for everything that a DNS name cannot have.
+/// Makes a project name DNS-safe: lower case, with a hyphen for every character that is not a letter or a digit.
 pub fn project_name(text: &str) -> Result<String> {
     let name = text
         .to_lowercase()
@@ -159,7 +168,9 @@ pub fn project_name(text: &str) -> Result<String> {
         .to_owned();
     (!name.is_empty() && name.len() < NAME_MAX)
         .then_some(name)
-        .ok_or_else(|| format!("{text:?} is no project name; choose one with --project-name"))
+        .ok_or_else(|| {
+            format!("{text:?} is not a valid project name; choose another with --project-name")
+        })
 }
 
 fn local_path(directory: &Path, variables: &Variables, path: &str) -> PathBuf {
@@ -176,7 +187,7 @@ fn plain(text: &str) -> String {
     text.replace(|one: char| !one.is_ascii_alphanumeric() && one != '_', "-")
 }
 
-/// A name that no other text gives. Volumes have it, so it never changes.
+/// Derives a unique name from `text`: its first words and a hash. Volume names use the result, so this function must never change.
 fn unique(text: &str) -> String {
     let words = Vec::from_iter(
         text.split(|one: char| !one.is_ascii_alphanumeric())
@@ -187,7 +198,7 @@ fn unique(text: &str) -> String {
     words.concat() + &hex::encode(&Sha256::digest(text)[..3])
 }
 
-/// As a part of a repository's name.
+/// Converts a name into a valid component of a repository name.
 pub fn repository_part(name: &str) -> String {
     if name.split(['-', '_']).all(|word| {
         !word.is_empty()
@@ -201,7 +212,7 @@ pub fn repository_part(name: &str) -> String {
     }
 }
 
-/// The usual file of a directory, and its override.
+/// Finds a directory's default Compose file, and its override file if there is one.
 fn usual_files(directory: &Path) -> Option<Vec<PathBuf>> {
     let [main, more] = [FILE_NAMES, OVERRIDE_NAMES].map(|names| {
         names
@@ -321,7 +332,7 @@ impl Sources {
         })
     }
 
-    /// `image_volumes` has the paths that images declare as volumes, by the name of the container.
+    /// Translates the files into a project. `image_volumes` has the paths that images declare as volumes, by container name.
     pub fn project(
         &self,
         profiles: &[String],

@@ -10,19 +10,19 @@ use super::variables::Variables;
 use super::yaml::{self, Document, EXPANDED_BYTES_MAX};
 use super::{local_path, text_file};
 
-/// Of `include` and of `extends`. A cycle ends here.
+/// The maximum depth of `include` and `extends`. This limit also stops cycles.
 const NESTING_MAX: usize = 16;
 const SECTIONS: [&str; 5] = ["services", "volumes", "networks", "secrets", "configs"];
 
 pub(super) struct Loader<'a> {
-    /// The project's.
+    /// The project directory.
     directory: &'a Path,
-    /// Of all that variables, `include` and `extends` have added.
+    /// The total size so far, after expanding variables, `include` and `extends`.
     bytes: usize,
 }
 
 pub(super) fn read_text(path: &Path) -> Result<String> {
-    text_file::text(path).map_err(|error| format!("read {}: {error}", path.display()))
+    text_file::text(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 pub(super) fn documents(path: &Path) -> Result<Vec<Document>> {
@@ -33,13 +33,13 @@ pub(super) fn documents(path: &Path) -> Result<Vec<Document>> {
         .then_some(all)
         .ok_or_else(|| {
             format!(
-                "{} is no Compose file: it must be a mapping with `services`",
+                "{} is not a Compose file: it must be a mapping with `services`",
                 path.display()
             )
         })
 }
 
-/// Adds those of the files, or else of the directory's `.env`. Those that it has win.
+/// Adds the variables from `files`, or from the directory's `.env` if `files` is empty. Variables that are already set take precedence.
 pub(super) fn add_env_files(
     variables: &mut Variables,
     files: &[PathBuf],
@@ -105,7 +105,7 @@ impl<'a> Loader<'a> {
         self.count(value.as_str().map_or(0, str::len))
     }
 
-    /// `base` leads from the project's directory to the one that their paths begin at.
+    /// Merges the documents in order. `base` is the directory from which their relative paths start, relative to the project directory.
     pub(super) fn merged(
         &mut self,
         documents: Vec<Document>,

@@ -1,4 +1,4 @@
-//! Brings a service into the long syntax, and merges files by Compose's rules. Pure.
+//! Converts a service to Compose's long syntax, and merges files by Compose's rules. It does no I/O.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::item::{Item, Result};
 use super::variables::Variables;
 
-/// Without `.` and, where it can, `..`.
+/// Normalizes a path lexically: removes `.`, and resolves `..` where possible.
 pub(super) fn clean(path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for part in path.components() {
@@ -24,7 +24,7 @@ pub(super) fn is_url(path: &str) -> bool {
     path.contains("://") || path.starts_with("git@")
 }
 
-/// `base` leads from the project's directory to that of the path's file.
+/// Makes a relative path relative to the project directory. `base` is the directory of the Compose file that contains the path.
 pub(super) fn rebase(path: Option<&mut Value>, base: &Path) {
     if let Some(Value::String(path)) = path
         && !path.is_empty()
@@ -43,7 +43,7 @@ pub(super) fn mapping(item: Item) -> Result<Value> {
         .collect())
 }
 
-/// `[SOURCE:]TARGET[:MODE]`, or a mapping.
+/// Converts a mount, given as `[SOURCE:]TARGET[:MODE]` or as a mapping, to the long syntax.
 fn volume(item: Item, base: &Path) -> Result<Value> {
     let mut long = item.value.clone();
     if !long.is_object() {
@@ -77,7 +77,7 @@ fn volume(item: Item, base: &Path) -> Result<Value> {
     Ok(long)
 }
 
-/// A mapping, or the value of its `key`.
+/// Returns a mapping unchanged, and wraps any other value as `{key: value}`.
 fn long_form(item: Item, key: &str) -> Value {
     if item.value.is_object() {
         item.value
@@ -178,7 +178,7 @@ pub(super) fn remove(value: &mut Value, path: &[String]) {
     }
 }
 
-/// `key` is that of both values, unless it is a name that the author chose.
+/// Merges `over` into `base`. `key` is the Compose key of both values, and selects the merge rule. It is empty for a user-chosen name.
 pub(super) fn merge(base: &mut Value, over: Value, key: &str) {
     let is_replaced = matches!(key, "command" | "entrypoint" | "test")
         || key == "logging"

@@ -12,25 +12,25 @@ use super::unnamed::{IMAGE_SOURCE, IS_OF_IMAGE, OWNER};
 use super::{Reader, SOURCE_LABEL, external_name, plain, unique};
 
 pub(super) const STICKY_LABEL: &str = "quorate.sticky";
-/// How their types begin.
+/// Prefixes of the mount types of network file systems.
 const NETWORK_FILE_SYSTEMS: [&str; 7] = ["nfs", "cifs", "smb", "ceph", "gluster", "lustre", "fuse"];
 const TMPFS_DEFAULT_MIB: u64 = 1024;
 
-/// Those of one service.
+/// The mounts collected for one service.
 #[derive(Default)]
 pub(super) struct Mounts {
     pub(super) service: String,
-    /// It has one task at most, so it can have sticky volumes.
+    /// Whether the service has at most one task, and so can have sticky volumes.
     is_single: bool,
     pub(super) written_targets: BTreeSet<String>,
     pub(super) volumes: Vec<Value>,
     points: Vec<Value>,
     tmpfs: Vec<Value>,
     pub(super) files: Vec<Value>,
-    /// It can write to a path of its instance.
+    /// Whether the service can write to a host path of its instance.
     pub(super) has_host_data: bool,
     pub(super) writes_named_volume: bool,
-    /// Its `user`, if that is a number.
+    /// The service's `user`, if that is a number.
     pub(super) uid: Option<u32>,
 }
 
@@ -78,7 +78,7 @@ impl Reader {
             },
             item.take("volumes").items(),
         );
-        // Of two with one target, the later counts.
+        // If two mounts have the same target, the later mount wins.
         volumes.reverse();
         volumes.retain(|it| mounts.written_targets.insert(text(&it.value, "/target")));
         for volume in volumes.into_iter().rev() {
@@ -109,7 +109,7 @@ impl Reader {
         Ok(mounts)
     }
 
-    /// The engine cannot create them in a read-only directory.
+    /// Adds the mount points of nested mounts to read-only seeds, because Docker cannot create them in a read-only directory.
     fn add_mount_points(&mut self, mounts: &Mounts) {
         for outer in &mounts.points {
             let Some(seed) = self
@@ -166,7 +166,7 @@ impl Reader {
             }
             "bind" => {
                 if !source.starts_with('/') {
-                    // The engine labels volumes itself.
+                    // The SELinux option is not needed, because Docker labels volumes itself.
                     bind.take("selinux");
                     if !bind.take("create_host_path").is_not_false()?
                         && !self.local_path(&source).exists()
@@ -195,7 +195,7 @@ impl Reader {
             "volume" => {
                 self.project
                     .notes
-                    .differs(&item, "each replica starts with an empty one");
+                    .differs(&item, "each replica starts with its own empty volume");
                 mounts.add(json!({"name": mounts.next_name()}), &mount);
             }
             other => return Err(item.error(format!("the type {other} is not supported"))),
@@ -237,7 +237,8 @@ impl Reader {
         Ok(sticky(&name, source))
     }
 
-    /// A local volume is sticky. One with a driver or a network file system is taken to be the same on every machine.
+    /// Translates a named volume. A local volume is sticky. A volume with another driver or a network file system is assumed to
+    /// have the same content on every machine.
     fn named_volume(&mut self, source: &str, user: &Item) -> Result<Value> {
         let mut item = self.declared("volumes", source, user)?;
         let (is_external, name) = external_name(&mut item)?;
@@ -260,7 +261,9 @@ impl Reader {
         );
         let option = |key| options.get(key).and_then(Value::as_str).unwrap_or_default();
         if option("type") == "tmpfs" {
-            self.project.notes.differs(&item, "one for each instance");
+            self.project
+                .notes
+                .differs(&item, "each instance has its own tmpfs volume");
         }
         let is_remote = NETWORK_FILE_SYSTEMS
             .iter()

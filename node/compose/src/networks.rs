@@ -1,4 +1,4 @@
-//! The networks of a service, and its names in each.
+//! Translates a service's networks, and collects its DNS names in each network.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,23 +7,23 @@ use serde_json::Value;
 use super::item::{Item, Result};
 use super::{Notes, Reader, external_name};
 
-/// A task has five security groups, and one is for its published ports.
+/// Each network is a security group. A task can have five groups, and one is reserved for its published ports.
 const NETWORKS_MAX: usize = 4;
-/// Each is a tag, whose key has a prefix.
+/// The limits on a service's DNS names. Each name is stored as a tag, in a key that also has a prefix.
 const NAMES_MAX: usize = 40;
 const NAME_BYTES_MAX: usize = 114;
 
 #[derive(Clone, Copy, Default)]
 pub struct Network {
-    /// Other projects can use it, so it outlives this one.
+    /// Whether other projects can use the network, so that it outlives this project.
     pub is_shared: bool,
-    /// Another project decides whether it is internal.
+    /// Whether the network is declared `external`. Another project then decides whether it is internal.
     pub is_external: bool,
-    /// Its tasks reach only each other.
+    /// Whether the network's tasks can reach only each other.
     pub is_internal: bool,
 }
 
-/// Whether DNS and a tag can have it.
+/// Whether `name` is valid both as a DNS name and in a tag key.
 pub(super) fn is_name(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
         && name
@@ -31,7 +31,7 @@ pub(super) fn is_name(name: &str) -> bool {
             .all(|label| (1..64).contains(&label.len()) && super::plain(label) == label)
 }
 
-/// Such a proxy asks its machine's engine for the addresses of containers, and the engine knows none.
+/// Warns about proxies such as Traefik that ask Docker for the addresses of containers. Docker does not know the addresses of tasks.
 pub(super) fn note_docker_proxy(services: &BTreeMap<String, Item>, notes: &mut Notes) {
     let has_key = |of: &Value, starts: &[&str]| {
         of.as_object().is_some_and(|all| {
@@ -52,11 +52,11 @@ pub(super) fn note_docker_proxy(services: &BTreeMap<String, Item>, notes: &mut N
             || has_key(&value["environment"], &["VIRTUAL_HOST"]))
             && value["ports"].is_null()
         {
-            notes.risks.insert(format!("{path}: a proxy that discovers containers through Docker does not find it; publish a port, or give the proxy the service's name"));
+            notes.risks.insert(format!("{path}: a proxy that discovers containers through Docker will not find this service; publish a port, or configure the proxy with the service's name"));
         }
         if value["volumes"].to_string().contains("docker.sock") {
             notes.harmless.insert(format!(
-                "{path}: Docker's socket shows one instance, with other names and no networks"
+                "{path}: the Docker socket lists only the containers of one instance, and they do not have their Compose names or networks"
             ));
         }
     }
@@ -92,7 +92,7 @@ impl Reader {
                 }
             });
             if !is_name(&name) {
-                return Err(item.error("a network's name has letters, digits, - _ and ."));
+                return Err(item.error("a network's name may contain only letters, digits, hyphens, underscores and dots"));
             }
             self.project.networks.insert(
                 name.clone(),
@@ -119,12 +119,12 @@ impl Reader {
                 .for_each(|rest| self.project.notes.rest(rest));
         }
         if let Some(name) = all.values().flatten().find(|name| !is_name(name)) {
-            return Err(given.error(format!("{name:.128} is no host name")));
+            return Err(given.error(format!("{name:.128} is not a valid host name")));
         }
         if all.len() > NETWORKS_MAX || BTreeSet::from_iter(all.values().flatten()).len() > NAMES_MAX
         {
             return Err(given.error(format!(
-                "a service can have {NETWORKS_MAX} networks and {NAMES_MAX} names"
+                "a service can have at most {NETWORKS_MAX} networks and {NAMES_MAX} host names"
             )));
         }
         Ok(all)
@@ -148,7 +148,7 @@ impl Reader {
         }
         match address.text()? {
             Some(text) if self.text.matches(&text).count() > 1 => {
-                let why = "a task has no fixed address, and the file refers to this one; use the service's name";
+                let why = "a task has no fixed address, but the file refers to this address elsewhere; use the service's name there";
                 self.project.notes.risk(&address, why);
             }
             Some(_) => self.project.notes.differs(&address, "not applied"),

@@ -1,4 +1,4 @@
-//! What is not applied as written, by whether that matters.
+//! Collects the Compose keys that are not applied as written, and classifies each as harmless or as a risk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,17 +6,17 @@ use serde_json::Value;
 
 use super::item::Item;
 
-/// Keys without which an application still keeps its data and can be reached. Any other that is left over, such as a misspelt one, is a risk.
+/// Keys that can be ignored without losing data or reachability. Any other unhandled key, such as a misspelt key, is a risk.
 const HARMLESS: &str = "annotations attach attachable blkio_config cache_from cache_to cgroup cgroup_parent consistency cpu_count cpu_percent cpu_period cpu_quota \
     cpu_rt_period cpu_rt_runtime cpu_shares cpuset develop dns_opt domainname driver_opts enable_ipv4 enable_ipv6 gw_priority interface_name ipam ipv6_address isolation labels \
     link_local_ips mac_address mem_swappiness memswap_limit mode nocopy oom_kill_disable oom_score_adj placement platform platforms priority propagation \
     provenance pull_policy recursive restart_policy rollback_config sbom selinux shm_size start_interval storage_opt tags ulimits update_config userns_mode uts";
 
-/// Each is `KEY: REASON`.
+/// The differences between a Compose file and what is deployed. Each note has the form `KEY: REASON`.
 #[derive(Default)]
 pub struct Notes {
     pub harmless: BTreeSet<String>,
-    /// They can lose data, or leave a service unreachable.
+    /// Differences that can lose data or leave a service unreachable.
     pub risks: BTreeSet<String>,
 }
 
@@ -29,7 +29,7 @@ impl Notes {
         self.risks.insert(item.error(why));
     }
 
-    /// Names what was not taken. Keys that begin with `x-` are the author's own.
+    /// Adds a note for each key that is still in `item` after translation. Extension keys, which start with `x-`, are ignored.
     pub(super) fn rest(&mut self, mut item: Item) {
         let keys = match &item.value {
             Value::Null => return,
@@ -60,7 +60,7 @@ impl Notes {
             .collect()
     }
 
-    /// The harmless ones, with each reason once.
+    /// Renders the harmless notes on one line, grouped by reason.
     pub fn in_one_line(&self) -> String {
         let mut by_reason = BTreeMap::<_, Vec<_>>::new();
         for (key, reason) in self.harmless.iter().filter_map(|it| it.split_once(": ")) {

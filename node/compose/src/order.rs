@@ -1,4 +1,4 @@
-//! What concerns several services: shared tasks, links, conflicts, and the order of dependencies.
+//! Resolves the relations between services: shared tasks, links, conflicting names and ports, and the order of dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,7 @@ fn join(all: &mut Vec<Service>, notes: &mut Notes) -> Result<()> {
         host.has_host_data |= guest.has_host_data;
         host.stops_first |= guest.stops_first;
         notes.harmless.insert(format!(
-            "services.{}: runs, restarts and is limited with {}",
+            "services.{}: runs in the task of {}, and shares that task's restarts and limits",
             guest.name, host.name
         ));
         moved.insert(&guest.name, host.name.clone());
@@ -65,7 +65,7 @@ fn join(all: &mut Vec<Service>, notes: &mut Notes) -> Result<()> {
     Ok(())
 }
 
-/// A link is a name in the networks that the two have in common.
+/// Adds each link's alias as a DNS name of the linked service, in the networks that both services share.
 fn link(all: &mut [Service]) -> Result<()> {
     let links = Vec::from_iter(all.iter().flat_map(|user| {
         user.links
@@ -83,7 +83,7 @@ fn link(all: &mut [Service]) -> Result<()> {
                 Some(names) if service.name == name => _ = names.insert(alias.clone()),
                 Some(names) if names.contains(&alias) => {
                     return Err(format!(
-                        "links: {alias} would be a name of both {name} and {}, because a link holds for its whole network",
+                        "links: {alias} would be a name of both {name} and {}, because a link's alias applies to the whole network",
                         service.name
                     ));
                 }
@@ -94,6 +94,7 @@ fn link(all: &mut [Service]) -> Result<()> {
     Ok(())
 }
 
+/// Validates the services together, and sorts them so that each comes after its dependencies.
 pub(super) fn in_order(mut waiting: Vec<Service>, notes: &mut Notes) -> Result<Vec<Service>> {
     join(&mut waiting, notes)?;
     link(&mut waiting)?;
@@ -141,7 +142,10 @@ pub(super) fn in_order(mut waiting: Vec<Service>, notes: &mut Notes) -> Result<V
         }
     }
     if waiting.iter().flat_map(|it| &it.ports).count() > 2 * PORTS_MAX {
-        return Err(format!("a project can publish {} ports", 2 * PORTS_MAX));
+        return Err(format!(
+            "a project can publish at most {} ports",
+            2 * PORTS_MAX
+        ));
     }
     let mut ordered: Vec<Service> = Vec::new();
     while !waiting.is_empty() {

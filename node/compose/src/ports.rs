@@ -8,12 +8,13 @@ use sha2::{Digest as _, Sha256};
 use super::Reader;
 use super::item::{Item, Result};
 
-/// For a port that names none to be published on: the first, and how many. Tasks and internal balancers get higher ones.
+/// The start and size of the range from which a published port is chosen if the file gives none. Tasks and internal load
+/// balancers use higher ports.
 const CHOSEN: (u16, u16) = (20_000, 7000);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Port {
-    /// Absent for all of the machine's.
+    /// The address to listen on. `None` means all addresses of the machine.
     pub address: Option<Ipv4Addr>,
     pub published: u16,
     pub target: u16,
@@ -32,18 +33,18 @@ impl Reader {
         let (mut ports, mut of_ipv6) = (Vec::new(), Vec::new());
         for one in item.items() {
             match self.port(family, one.clone())? {
-(more, _) if ports.len() + more.len() > PORTS_MAX => self.project.notes.risk(&one, format!("not published, because a service can publish {PORTS_MAX} ports; use a smaller range, or network_mode: host")),
-(more, false) => ports.extend(more),
-(more, true) => of_ipv6.push((one, more[0].published)),
-}
+                (more, _) if ports.len() + more.len() > PORTS_MAX => self.project.notes.risk(&one, format!("not published, because a service can publish at most {PORTS_MAX} ports; use a smaller range, or network_mode: host")),
+                (more, false) => ports.extend(more),
+                (more, true) => of_ipv6.push((one, more[0].published)),
+            }
         }
         for (one, published) in of_ipv6 {
             if ports.iter().any(|it| it.published == published) {
-                self.project.notes.differs(&one, "only on IPv4");
+                self.project.notes.differs(&one, "published only on IPv4");
             } else {
                 self.project
                     .notes
-                    .risk(&one, "not published, because there is no IPv6");
+                    .risk(&one, "not published, because IPv6 is not supported");
             }
         }
         ports.sort_by_key(|port| (port.published, port.target));
@@ -58,7 +59,7 @@ impl Reader {
         Ok(ports)
     }
 
-    /// `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, where ports may be ranges, or the same as a mapping. Also returns whether the address is of IPv6.
+    /// Parses `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]` or the long syntax. Ports may be ranges. Also returns whether the address is IPv6.
     fn port(&mut self, family: &str, mut item: Item) -> Result<(Vec<Port>, bool)> {
         let [address, published, target, protocol] = if item.value.is_object() {
             let [address, published, target, protocol] =

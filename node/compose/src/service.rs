@@ -10,12 +10,13 @@ use super::item::{Item, Result};
 use super::mounts::STICKY_LABEL;
 use super::{NAME_MAX, Port, Reader};
 
-/// Most files leave `restart` out for servers too, and one of those should come back. So only an early exit ends such a service.
+/// A service without `restart` counts as completed only if it exits within this time. Most files omit `restart` for servers too,
+/// and a server that exits later should be restarted.
 const COMPLETES_WITHIN_S: u32 = 3600;
 
 #[derive(Default)]
 pub struct Service {
-    /// As in the file.
+    /// The service's name in the Compose file.
     pub name: String,
     /// `PROJECT-NAME`: the ECS service and the definition's family.
     pub family: String,
@@ -24,22 +25,22 @@ pub struct Service {
     /// `None` for one task on every instance.
     pub replicas: Option<u32>,
     pub ports: Vec<Port>,
-    /// Its names, by the full name of each of its networks.
+    /// The service's DNS names, by the full name of each of its networks.
     pub networks: BTreeMap<String, BTreeSet<String>>,
-    /// Otherwise its name gives the addresses of its tasks.
+    /// Whether the service's name resolves to one stable address, rather than to the addresses of its tasks.
     pub has_stable_address: bool,
-    /// Its one task writes to a path of the instance, or shares one with a writer.
+    /// Whether the service's single task writes to a host path, or shares a host path with a service that writes to it.
     pub has_host_data: bool,
-    /// Its one task ends before the next starts.
+    /// Whether a deployment stops the old task before it starts the new task.
     pub stops_first: bool,
-    /// It has `restart: "no"`.
+    /// Whether the service has `restart: "no"`.
     pub runs_once: bool,
     pub depends_on: Vec<Dependency>,
     /// The strongest condition that another service waits for.
     pub awaited: Option<Condition>,
-    /// The service whose network it uses, and whose task it joins.
+    /// The service named in `network_mode: service:NAME`. This service becomes a container in that service's task.
     pub(super) joins: Option<String>,
-    /// Each is another service, and a further name of it.
+    /// The `links`, as pairs of another service and its alias.
     pub(super) links: Vec<(String, String)>,
 }
 
@@ -48,7 +49,7 @@ pub struct Dependency {
     pub name: String,
     pub condition: Condition,
     pub is_required: bool,
-    /// A deployment of the other service restarts this one.
+    /// Whether deploying the dependency also restarts the dependent service.
     pub restarts: bool,
 }
 
@@ -56,7 +57,7 @@ pub struct Dependency {
 pub enum Condition {
     Started,
     Healthy,
-    /// It runs once, as a task.
+    /// The dependency must complete successfully, so it runs once as a standalone task.
     Completed,
 }
 
@@ -73,6 +74,24 @@ impl Service {
     #[must_use]
     pub fn is_single(&self) -> bool {
         self.replicas.is_some_and(|count| count <= 1)
+    }
+
+    fn validate_name(&self, item: &Item) -> Result<()> {
+        if self.family.len() > NAME_MAX {
+            return Err(item.error(format!(
+                "the name {:.128} has {} characters, and the limit is {NAME_MAX}; shorten the service's name, or choose a shorter project name with -p",
+                self.family,
+                self.family.len()
+            )));
+        }
+        if !self
+            .name
+            .starts_with(|first: char| first.is_ascii_alphanumeric())
+            || !super::networks::is_name(&self.name)
+        {
+            return Err(item.error("a service's name must start with a letter or a digit, and may contain only letters, digits, hyphens, underscores, and dots between words"));
+        }
+        Ok(())
     }
 
     fn read_deploy(&mut self, deploy: &mut Item, scale: &Item) -> Result<()> {
@@ -137,7 +156,7 @@ fn port_mappings(ports: &[Port]) -> Value {
 }
 
 impl Reader {
-    /// `is_awaited`: another waits until it is healthy.
+    /// Translates one service. `is_awaited` is true if another service waits until this service is healthy.
     pub(super) fn service(
         &mut self,
         name: &str,
@@ -149,12 +168,7 @@ impl Reader {
             family: self.project.family(name),
             ..Service::default()
         };
-        if !name.starts_with(|one: char| one.is_ascii_alphanumeric())
-            || !super::networks::is_name(name)
-            || service.family.len() > NAME_MAX
-        {
-            return Err(item.error(format!("a name has letters, digits, - _ and ., and with the project's at most {NAME_MAX} characters")));
-        }
+        service.validate_name(&item)?;
         let (mut deploy, mut container) = (item.take("deploy"), self.container(name, &mut item)?);
         service.read_deploy(&mut deploy, &item.take("scale"))?;
         container["healthCheck"] = self.health_check(item.take("healthcheck"), is_awaited)?;
@@ -215,7 +229,7 @@ impl Reader {
             None => default,
             Some("stop-first") => true,
             Some("start-first") => false,
-            Some(_) => return Err(update.error("the order is stop-first or start-first")),
+            Some(_) => return Err(update.error("the order must be stop-first or start-first")),
         };
         if update
             .value
@@ -224,12 +238,12 @@ impl Reader {
         {
             self.project
                 .notes
-                .differs(&update, "only its order is applied");
+                .differs(&update, "only `order` is applied");
         }
         Ok(stops_first)
     }
 
-    /// Its network, names and ports.
+    /// Translates the service's network mode, DNS names and ports.
     fn connect(
         &mut self,
         item: &mut Item,
@@ -260,14 +274,15 @@ impl Reader {
             .text()?
             .filter(|it| !it.is_empty())
             .unwrap_or_else(|| format!("{}-{}-1", self.project.written_name, service.name));
-        // Every port is open to the other services of its networks.
+        // `expose` has no effect, because every port is open to the other services of the same networks.
         item.take("expose");
         self.resolver(item, container, service.definition["networkMode"] != "host")?;
         if !service.has_own_address() {
             if mode.value == "host" {
-                self.project
-                    .notes
-                    .differs(&mode, "the network of whichever instance runs it");
+                self.project.notes.differs(
+                    &mode,
+                    "the service uses the network of whichever instance runs it",
+                );
             }
             [ports, networks]
                 .iter()
@@ -293,7 +308,7 @@ impl Reader {
         );
         (self.extensions.docker_dns, self.extensions.optional_ports) =
             (true, !service.ports.is_empty());
-        // A server may listen at its own name, and cannot at a stable address.
+        // A server may bind to its own name, and cannot bind to the stable address. Inside the task, its names therefore resolve to the task.
         if service.is_single() {
             self.extensions.own_names =
                 BTreeSet::from_iter(service.networks.values().flatten().cloned())
@@ -310,7 +325,9 @@ impl Reader {
                 None | Some("service_started") => Condition::Started,
                 Some("service_healthy") => Condition::Healthy,
                 Some("service_completed_successfully") => Condition::Completed,
-                Some(other) => return Err(options.error(format!("{other} is no condition"))),
+                Some(other) => {
+                    return Err(options.error(format!("{other} is not a valid condition")));
+                }
             };
             service.depends_on.push(Dependency {
                 name,
@@ -323,7 +340,7 @@ impl Reader {
         for link in item.take("links").texts()? {
             let (name, alias) = link.split_once(':').unwrap_or((&link, &link));
             if !super::networks::is_name(alias) {
-                return Err(item.error(format!("the link {alias:.128} is no host name")));
+                return Err(item.error(format!("the link {alias:.128} is not a valid host name")));
             }
             service.links.push((name.to_owned(), alias.to_lowercase()));
             service.depends_on.push(Dependency {

@@ -6,15 +6,15 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// The API takes no larger request.
+/// The default size limit, which equals the API's limit for a request.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
-/// A text file of up to 1 MiB, in any encoding that editors write.
+/// Reads a text file of up to 1 MiB, in UTF-8 or UTF-16. The path `-` means standard input.
 pub fn text(path: &Path) -> io::Result<String> {
     text_up_to(path, FILE_MAX_BYTES)
 }
 
-/// The same with another limit.
+/// Reads a text file of up to `max_bytes`, in UTF-8 or UTF-16. The path `-` means standard input.
 pub fn text_up_to(path: &Path, max_bytes: u64) -> io::Result<String> {
     let text = decode(&read(path, max_bytes)?)?;
     Ok(if text.contains('\n') {
@@ -39,7 +39,7 @@ fn read(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// UTF-8 or UTF-16. Without a byte order mark, the zero byte of the first character tells UTF-16 and its order.
+/// Decodes UTF-8 or UTF-16. Without a byte order mark, a zero byte in the first character identifies UTF-16 and its byte order.
 fn decode(bytes: &[u8]) -> io::Result<String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
@@ -60,7 +60,7 @@ fn decode(bytes: &[u8]) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Only `true` and `false` are booleans, so that a value such as `no` or `on` stays text.
+/// Parses YAML. Only `true` and `false` are booleans, so that a value such as `no` or `on` stays text.
 pub fn parse_yaml(text: &str) -> Result<Value, String> {
     let options = serde_saphyr::options! { strict_booleans: true, with_snippet: false };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())

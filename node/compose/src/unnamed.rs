@@ -1,4 +1,4 @@
-//! Volumes that a service has without naming them: anonymous ones, those of its image, and `volumes_from`. Compose keeps them when it replaces a container.
+//! Handles anonymous volumes, volumes that an image declares, and `volumes_from`. Compose keeps their data when it replaces a container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,11 +12,11 @@ use super::push;
 
 /// The [`SOURCE_LABEL`](super::SOURCE_LABEL) of a volume that the image declares.
 pub const IMAGE_SOURCE: &str = "image";
-/// In an anonymous mount: whose volume it is, and whether its image declares it.
+/// Internal keys of an anonymous mount: the service that owns the volume, and whether the service's image declares the volume.
 pub(super) const OWNER: &str = "x-owner";
 pub(super) const IS_OF_IMAGE: &str = "x-image";
 
-/// The volumes of a database's official image, and where it keeps its data. This machine may not have the image to look at.
+/// The data directories of well-known database images. They are hard-coded because this machine may not have the image to inspect.
 fn database_directories(service: &Value) -> Option<Vec<&str>> {
     let image = service["image"]
         .as_str()?
@@ -63,7 +63,7 @@ fn targets(service: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Adds them to each service's `volumes`.
+/// Adds the image's volumes and the mounts of `volumes_from` to each service's `volumes`.
 pub(super) fn add_volumes(
     services: &mut BTreeMap<String, Item>,
     of_images: &BTreeMap<String, BTreeSet<String>>,

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Of one value after substitution, and so of all that a chain of variables can grow to.
+/// The size limit for one value after substitution. It also bounds the growth of variables that refer to each other.
 const VALUE_MAX_BYTES: usize = 65_536;
 const NESTING_MAX: usize = 16;
 
 #[derive(Clone, Default)]
 pub(super) struct Variables {
     pub(super) values: BTreeMap<String, String>,
-    /// Those that were used without a value or a default.
+    /// The variables that were used without a value or a default.
     pub(super) unset: BTreeSet<String>,
 }
 
@@ -23,7 +23,7 @@ fn name_length(text: &str) -> usize {
 }
 
 impl Variables {
-    /// Replaces `$NAME`, `${NAME}` and `${NAME:-default}` with its relatives. `$$` is a dollar sign.
+    /// Replaces `$NAME`, `${NAME}`, and forms with a modifier such as `${NAME:-default}`. `$$` is a dollar sign.
     pub(super) fn substitute(&mut self, text: &str) -> Result<String, String> {
         let (mut result, mut rest) = (String::new(), text);
         while let Some((before, after)) = rest.split_once('$') {
@@ -79,12 +79,12 @@ impl Variables {
         }
     }
 
-    /// The assignments of a `.env` file. They can use these variables and each other. A bare name takes its value from these.
+    /// Parses a `.env` file. A value can refer to `self.values` and to earlier assignments. A bare name takes its value from `self.values`.
     pub(super) fn parse_file(&mut self, text: &str) -> Result<BTreeMap<String, String>, String> {
         self.parse_after(BTreeMap::new(), text)
     }
 
-    /// The same for a file that follows others.
+    /// Parses a `.env` file on top of `assigned`, the assignments from earlier files.
     pub(super) fn parse_after(
         &mut self,
         mut assigned: BTreeMap<String, String>,
@@ -118,7 +118,9 @@ impl Variables {
             if let Some(value) = value.map_err(|error| format!("line {number}: {error}"))? {
                 bytes += value.len();
                 if bytes > super::yaml::EXPANDED_BYTES_MAX {
-                    return Err(format!("line {number}: the values are too large together"));
+                    return Err(format!(
+                        "line {number}: the total size of the values is too large"
+                    ));
                 }
                 if !self.values.contains_key(name) {
                     scope.values.insert(name.to_owned(), value.clone());
@@ -130,7 +132,7 @@ impl Variables {
         Ok(assigned)
     }
 
-    /// A quoted value may go on in `more` lines.
+    /// Parses the value of an assignment. A quoted value may continue on the lines in `more`.
     fn value<'a>(
         &mut self,
         text: &'a str,
@@ -187,7 +189,7 @@ impl Variables {
     }
 }
 
-/// `text` begins with the opening brace.
+/// Returns the position of the brace that closes the opening brace at the start of `text`.
 fn closing_brace(text: &str) -> Result<usize, String> {
     let mut depth = 0;
     for (place, brace) in text.match_indices(['{', '}']) {

@@ -1,13 +1,18 @@
-//! Splits a command as Compose does. No shell runs it: `#` is a letter, and an unquoted `;`, `&`, `|`, `<` or `>` ends it.
+//! Splits a command into words as Compose does. No shell runs the command: `#` is an ordinary character, and an unquoted `;`,
+//! `&`, `|`, `<` or `>` ends the command.
 
-/// The words, and what was cut off.
+/// Returns the words, and the ignored rest of the line from the first unquoted shell operator.
 pub(super) fn split(line: &str) -> Result<(Vec<String>, &str), &'static str> {
     let (mut words, mut word, mut closing, mut characters) =
         (Vec::new(), None::<String>, None, line.char_indices());
     while let Some((at, one)) = characters.next() {
         let kept = match (one, closing) {
             ('\\', _) if closing != Some('\'') => {
-                match characters.next().ok_or("it ends in a backslash")?.1 {
+                match characters
+                    .next()
+                    .ok_or("the command ends in a backslash")?
+                    .1
+                {
                     'n' => '\n',
                     't' => '\t',
                     other => other,

@@ -7,25 +7,25 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::item::Result;
 
-/// What a file can expand to through its aliases.
+/// The size limit for a file after its aliases are expanded.
 pub(super) const EXPANDED_BYTES_MAX: usize = 16 << 20;
-/// What a value counts beside its text.
+/// The overhead that each value counts towards the size limit, in addition to its text.
 const VALUE_BYTES: usize = 32;
 const DEPTH_MAX: usize = 64;
-/// The key of a tagged value, which no file can have.
+/// An internal key that wraps a value tagged `!reset` or `!override`. No file can contain this key.
 const TAGGED: &str = "\0tagged";
 
 #[derive(Clone)]
 pub(super) struct Document {
     pub(super) value: Value,
-    /// The paths of the tagged values. They replace those of earlier files.
+    /// The key paths of tagged values. These values replace the values of earlier files instead of merging with them.
     pub(super) replaced: Vec<Vec<String>>,
 }
 
 struct Loader<I> {
     events: I,
     line: usize,
-    /// Each with its size.
+    /// The value and expanded size of each anchor, by anchor id.
     anchors: BTreeMap<usize, (Value, usize)>,
     bytes: usize,
 }
@@ -78,7 +78,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, usize)>>> Loader<I> {
             })
     }
 
-    /// `None` at the end of a list, a mapping or the file.
+    /// Parses the next value. Returns `None` at the end of a list, a mapping or the file.
     fn next(&mut self, level: usize) -> Result<Option<Value>> {
         let before = self.bytes;
         self.count(VALUE_BYTES, level)?;
@@ -152,7 +152,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, usize)>>> Loader<I> {
         while let Some(key) = self.next(level)? {
             let key = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
             if members.contains_key(&key) {
-                return Err(self.error(format!("the key {key:.64} is there twice")));
+                return Err(self.error(format!("the key {key:.64} appears twice")));
             }
             match (key.as_str(), self.next(level)?.unwrap_or_default()) {
                 ("<<", Value::Array(all)) => merged.extend(all),
@@ -162,7 +162,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, usize)>>> Loader<I> {
         }
         for other in merged {
             let Value::Object(other) = other else {
-                return Err(self.error("<< takes mappings"));
+                return Err(self.error("the merge key << needs a mapping or a list of mappings"));
             };
             for (key, value) in other {
                 members.entry(key).or_insert(value);
@@ -172,7 +172,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, usize)>>> Loader<I> {
     }
 }
 
-/// Returns whether the value stays.
+/// Unwraps tagged values and records their paths in `replaced`. Returns false if `value` is tagged `!reset` and must be removed.
 fn untag(value: &mut Value, path: &mut Vec<String>, replaced: &mut Vec<Vec<String>>) -> bool {
     if let Some(inner) = value.get_mut(TAGGED) {
         replaced.push(path.clone());
@@ -194,7 +194,7 @@ fn untag(value: &mut Value, path: &mut Vec<String>, replaced: &mut Vec<Vec<Strin
     true
 }
 
-/// An unquoted value that is no text. A fraction and a date become the text that Compose makes of them.
+/// Interprets an unquoted scalar, or returns `None` if it is a plain string. Floats and dates become the strings that Compose produces.
 fn scalar(text: &str) -> Option<Value> {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),

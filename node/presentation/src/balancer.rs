@@ -1,4 +1,4 @@
-//! The rules of a listener.
+//! Describes the rules of a load balancer's listener as text.
 
 use quorate_responses::elbv2;
 
@@ -8,7 +8,7 @@ pub fn conditions(rule: &elbv2::Rule) -> String {
     each.join(" and ")
 }
 
-/// A condition has one of the configurations.
+/// Describes a condition. Only one of its `*_config` members is set.
 fn condition(one: &elbv2::RuleCondition) -> String {
     if let Some(header) = &one.http_header_config {
         return format!("{} {}", header.http_header_name, header.values.join("|"));

@@ -4,21 +4,21 @@ use quorate_responses::{admin, ecs};
 
 use crate::short;
 
-/// The first cause.
+/// The first cause of a deployment's failure or delay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
     /// What went wrong.
     pub what: String,
-    /// Where there is more to read, if anywhere.
+    /// A hint with the command that shows more details, if there is one.
     pub look: Option<String>,
     /// ARN of the task that failed.
     pub task: Option<String>,
-    /// What its containers printed last, line by line, once that was asked for.
+    /// The last output lines of the task's containers. Empty until [`Cause::with_output`] is called.
     pub printed: Vec<String>,
 }
 
 impl Cause {
-    /// Of the tasks of a deployment that ended, the first that nobody had told to.
+    /// Finds the earliest failure among a deployment's stopped tasks. Tasks that were stopped on purpose are ignored.
     pub fn of_tasks(ended: &[ecs::Task]) -> Option<Self> {
         let at = |task: &ecs::Task| task.stopped_at.unwrap_or(f64::MAX);
         let failed = ended.iter().filter(|task| has_failed(task));
@@ -50,7 +50,7 @@ impl Cause {
         }
     }
 
-    /// The same with what an answer of DescribeTaskOutput says of it.
+    /// Adds the containers' last output from a DescribeTaskOutput response.
     pub fn with_output(mut self, answer: &admin::TaskOutputList) -> Self {
         let containers = answer.tasks.iter().flat_map(|task| &task.containers);
         let lines = containers.flat_map(|one| {
@@ -62,7 +62,7 @@ impl Cause {
         self
     }
 
-    /// Of a service's events since the deployment began, newest first: the last word on what is in the way.
+    /// Finds the newest service event that reports an obstacle. Pass only the events since the deployment began.
     pub fn of_events<'a>(mut newest_first: impl Iterator<Item = &'a str>) -> Option<Self> {
         // ECS's words: "was unable to place a task", "is unable to consistently start tasks".
         let found = newest_first.find(|message| message.contains(" unable to "));
@@ -75,7 +75,7 @@ impl Cause {
     }
 }
 
-/// Whether the task ended for a fault of its own, of its instance, or of its health.
+/// Whether the task stopped because it failed, its instance failed, or it was unhealthy.
 fn has_failed(task: &ecs::Task) -> bool {
     match task.stop_code.as_str() {
         "TaskFailedToStart" | "EssentialContainerExited" | "InfrastructureHealth" => true,
@@ -83,14 +83,14 @@ fn has_failed(task: &ecs::Task) -> bool {
     }
 }
 
-/// How a container ended, where that says more than the task's own reason.
+/// Describes a container's exit code and reason. The reason is omitted if `known`, the task's reason, already contains it.
 fn end(container: &ecs::Container, known: &str) -> Option<String> {
     let (name, reason) = (&container.name, container.reason.clone());
     let code = container.exit_code;
     let code = code.map(|code| format!("exit code {code}"));
-    let said = [code, Some(reason).filter(|reason| !known.contains(reason))];
-    let said: Vec<String> = said.into_iter().flatten().collect();
-    (!said.is_empty()).then(|| format!("{name}: {}", said.join(", ")))
+    let details = [code, Some(reason).filter(|reason| !known.contains(reason))];
+    let details: Vec<String> = details.into_iter().flatten().collect();
+    (!details.is_empty()).then(|| format!("{name}: {}", details.join(", ")))
 }
 
 /// How to read all that the task printed, if one of its containers failed.

@@ -5,9 +5,9 @@ use std::fmt;
 /// One cell of a table.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Cell {
-    /// Empty for an absent value.
+    /// Text, which is empty for an absent value.
     Text(String),
-    /// It sorts by its value.
+    /// A number, which sorts numerically.
     Number(f64),
 }
 
@@ -20,7 +20,7 @@ impl fmt::Display for Cell {
     }
 }
 
-/// What a cell can hold.
+/// A value that can be shown in a table cell.
 pub trait ToCell {
     /// The value as a cell.
     fn to_cell(&self) -> Cell;
@@ -61,7 +61,7 @@ impl<T: ToCell> ToCell for Option<T> {
     }
 }
 
-/// The texts of some values, as a `Vec<String>`.
+/// Builds a table row, as a `Vec<String>`, from values that implement `ToCell`.
 #[macro_export]
 macro_rules! row {
     ($($value:expr),* $(,)?) => {

@@ -1,9 +1,9 @@
-//! Task definitions as users edit them.
+//! Helpers for task definitions that users edit and register again.
 
 use quorate_responses::ecs;
 use serde_json::{Map, Value, json};
 
-/// A known member is suggested from this similarity on (Jaro-Winkler, 0 to 1).
+/// The minimum similarity for suggesting a known member (Jaro-Winkler, 0 to 1).
 const SIMILAR: f64 = 0.8;
 /// Members of a described definition that RegisterTaskDefinition does not take.
 const DESCRIBED_ONLY: [&str; 9] = [
@@ -18,7 +18,7 @@ const DESCRIBED_ONLY: [&str; 9] = [
     "deleteRequestedAt",
 ];
 
-/// Whether a launch of a described definition in a described cluster must name the launch type `FARGATE`. The default, `EC2`, would not do.
+/// Whether running this definition in this cluster needs the launch type `FARGATE`, because the default, `EC2`, would fail.
 #[must_use]
 pub fn needs_fargate(definition: &ecs::TaskDefinition, cluster: Option<&ecs::Cluster>) -> bool {
     let required = &definition.requires_compatibilities;
@@ -29,7 +29,7 @@ pub fn needs_fargate(definition: &ecs::TaskDefinition, cluster: Option<&ecs::Clu
     required.iter().any(|one| one == "FARGATE") && (required.len() == 1 || has_no_capacity)
 }
 
-/// What RegisterTaskDefinition takes of a definition, or of an answer of DescribeTaskDefinition, where tags stand beside it.
+/// Converts a task definition, or a whole DescribeTaskDefinition response with its tags, into a RegisterTaskDefinition request.
 pub fn registrable(mut given: Map<String, Value>) -> Map<String, Value> {
     if let Some(Value::Object(mut inside)) = given.remove("taskDefinition") {
         let tags = given.remove("tags").filter(|tags| *tags != json!([]));
@@ -53,7 +53,7 @@ pub fn member_hint(path: &str, known: &[&str]) -> String {
         .max_by(|a, b| a.0.total_cmp(&b.0));
     match closest {
         Some((_, closest)) => format!("did you mean {closest}?"),
-        None => format!("the members there are {}", known.join(", ")),
+        None => format!("the valid members are {}", known.join(", ")),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// The text at a JSON pointer: strings as they are, numbers and truths printed, anything else empty.
+/// Returns the string, number or boolean at a JSON pointer as text. Any other value gives an empty string.
 pub fn text(value: &Value, pointer: &str) -> String {
     match value.pointer(pointer) {
         Some(Value::String(text)) => text.clone(),

@@ -1,4 +1,6 @@
-//! Turns API responses into words, so that the CLI and the console say the same.
+//! Formats API responses as text, so that the CLI and the web console use the same wording. It does no I/O.
+//!
+//! Each public module covers one kind of resource. Start with [`Cell`] for table values, or [`cause`] for failed deployments.
 
 pub mod balancer;
 pub mod cause;
@@ -24,7 +26,7 @@ pub fn bytes(count: u64) -> String {
     )
 }
 
-/// The start of a task's id, from that or its ARN.
+/// Returns the first 12 characters of a task's id, given the id or the ARN.
 #[must_use]
 pub fn short_task(id: &str) -> &str {
     short(id).get(..12).unwrap_or(id)

@@ -1,4 +1,4 @@
-//! The rows of DescribePlacement.
+//! Formats the placement scores in a DescribePlacement response.
 
 use quorate_responses::admin;
 
@@ -13,7 +13,7 @@ pub fn strategy_scores(instance: &admin::Candidate) -> String {
     each.join(", ")
 }
 
-/// What one strategy counts on an instance. The lowest value wins.
+/// Describes an instance's score for one strategy. The lowest score wins.
 fn strategy_score(score: &admin::StrategyScore) -> String {
     let (strategy, value) = (&score.strategy, score.value);
     match strategy.trim_end_matches(')').split_once('(') {

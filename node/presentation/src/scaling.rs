@@ -7,7 +7,7 @@ pub fn tracked(policy: &autoscaling::ScalingPolicy) -> Option<(String, f64)> {
     let tracking = policy
         .target_tracking_scaling_policy_configuration
         .as_ref()?;
-    // It has one of the two.
+    // A policy has either a predefined or a customized metric, and the other name is empty.
     let metric = tracking
         .predefined_metric_specification
         .predefined_metric_type

@@ -13,7 +13,7 @@ pub fn name(schedule: &admin::Schedule) -> String {
     }
 }
 
-/// What makes it fire.
+/// Describes the schedule's triggers: its expression with the time zone, and events.
 pub fn when(schedule: &admin::Schedule) -> String {
     let zone = schedule.time_zone.clone().filter(|zone| zone != "UTC");
     let events = schedule
@@ -28,7 +28,7 @@ pub fn when(schedule: &admin::Schedule) -> String {
     parts.join(" ")
 }
 
-/// Its next occurrences.
+/// Lists the schedule's next occurrences.
 pub fn next(schedule: &admin::Schedule) -> String {
     let times: Vec<String> = schedule.next.iter().copied().map(time).collect();
     if times.is_empty() && schedule.state == "ENABLED" && schedule.expression.is_some() {
@@ -67,10 +67,10 @@ pub fn describe_target(target: &Target) -> String {
     parts.join(", ")
 }
 
-/// It starts the tasks of schedules that name no other.
+/// The IAM role that starts a schedule's tasks if the user names no other role.
 pub const DEFAULT_ROLE: &str = "quorate-scheduler";
 
-/// The inputs of CreateRole and PutRolePolicy for it.
+/// The CreateRole and PutRolePolicy requests that create [`DEFAULT_ROLE`].
 #[must_use]
 pub fn default_role() -> [serde_json::Value; 2] {
     use serde_json::json;

@@ -1,4 +1,5 @@
-//! The endpoint and the credentials of operator commands: from flags, else the variables and the profile of AWS tools, else a local `quorate dev`.
+//! Finds the endpoint and the credentials for operator commands. Flags come first, then the variables and the profile of AWS
+//! tools, and last the defaults of a local `quorate dev`.
 
 use std::time::Duration;
 
@@ -13,16 +14,17 @@ use crate::saved_login::{SavedLogin, is_current};
 /// The flags of every command that calls the API.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Access {
-    /// API address of a node, https://HOST:PORT; several are separated by commas [env: QUORATE_ENDPOINTS, AWS_ENDPOINT_URL_ECS; else `quorate dev`]
+    /// API address of a node, as https://HOST:PORT. Separate several addresses with commas [env: QUORATE_ENDPOINTS,
+    /// AWS_ENDPOINT_URL_ECS] [default: the nodes of `quorate dev`]
     #[arg(long, global = true, value_name = "URL", help_heading = "Access")]
     endpoint_url: Option<String>,
-    /// Region in the signature [env: AWS_REGION; else us-east-1]
+    /// Region to sign requests for [env: AWS_REGION] [default: us-east-1]
     #[arg(long, global = true, value_name = "REGION", help_heading = "Access")]
     region: Option<String>,
-    /// Seconds a call may take, an election included [default: 30]
+    /// Timeout of each API call in seconds, including any wait for a leader election [default: 30]
     #[arg(long, global = true, value_name = "SECONDS", help_heading = "Access", value_parser = clap::value_parser!(u64).range(1..=3600))]
     call_timeout: Option<u64>,
-    /// Look at the past, as far as nodes keep it: an index of the log, a time (2026-11-22T18:30:00Z), or how long ago (10m)
+    /// Read a past state, within the history that the nodes retain. Give a time (2026-11-22T18:30:00Z), an age (10m), or a Raft log index
     #[arg(
         long,
         global = true,
@@ -33,12 +35,12 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// A client, once it is clear where it calls.
+    /// Builds an API client.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         self.client_within(Duration::MAX)
     }
 
-    /// The same for calls that are soon made again, so that a node that hangs is left for the next one.
+    /// Builds a client whose calls time out after at most `limit`, so that a polling loop soon fails over from a node that hangs.
     pub(crate) fn client_within(&self, limit: Duration) -> Result<Client, Failure> {
         let mut config = self.config(|name| std::env::var(name).ok())?;
         config.timeout = config.timeout.min(limit);
@@ -53,26 +55,29 @@ impl Access {
         {
             if !is_current(&login) {
                 return Err(
-                    Failure::new(Exit::NotAuthorised, "your sign-in has expired")
-                        .next("quorate login; or to use an access key, quorate logout"),
+                    Failure::new(Exit::NotAuthorised, "your sign-in has expired").next(
+                        "run `quorate login` again, or run `quorate logout` to use an access key",
+                    ),
                 );
             }
             (config.access_key_id, config.secret_access_key) =
                 (login.access_key_id, login.secret_access_key);
             (config.session_token, config.region) = (Some(login.session_token), login.region);
         }
-        // The flag names exactly the nodes to ask.
+        // With --endpoint-url, only the named nodes are called, so remembered nodes are not added.
         let home = std::env::home_dir().filter(|_| self.endpoint_url.is_none());
         let known = home
             .zip(config.endpoints.first())
             .and_then(|(home, first)| KnownNodes::of(first, &home));
         let Some(known) = known else {
-            return self.looking(Client::new(config)?);
+            return self.at_requested_time(Client::new(config)?);
         };
         let mut others = known.read();
         others.retain(|other| !config.endpoints.contains(other));
         config.endpoints.extend(others);
-        self.looking(Client::new(config)?.on_nodes(move |addresses| known.write(addresses)))
+        self.at_requested_time(
+            Client::new(config)?.on_nodes(move |addresses| known.write(addresses)),
+        )
     }
 
     /// The settings without a profile's keys, which `login` may be providing.
@@ -86,12 +91,12 @@ impl Access {
         })
     }
 
-    /// For requests without a signature.
+    /// Builds a client for unsigned requests.
     pub(crate) fn anonymous_client(&self) -> Result<Client, Failure> {
         Ok(Client::new(self.config_without_keys()?)?)
     }
 
-    /// That of the first endpoint.
+    /// Returns the file in which `quorate login` saves the credentials for the first endpoint.
     pub(crate) fn saved_login(&self) -> Result<SavedLogin, Failure> {
         let home =
             std::env::home_dir().ok_or_else(|| Failure::new(Exit::Config, "HOME is not set"))?;
@@ -104,8 +109,8 @@ impl Access {
         ))
     }
 
-    /// The client as it is, or looking at the past.
-    fn looking(&self, client: Client) -> Result<Client, Failure> {
+    /// Makes the client read a past state if `--at` was given.
+    fn at_requested_time(&self, client: Client) -> Result<Client, Failure> {
         match &self.at {
             Some(moment) => Ok(client.at(moment)?),
             None => Ok(client),
@@ -119,7 +124,7 @@ impl Access {
             .endpoint_url
             .clone()
             .or_else(|| combined(of_aws, set("QUORATE_ENDPOINTS")));
-        // A key pair without an endpoint of ours is most likely meant for AWS: it is not shown to `quorate dev`.
+        // Without a Quorate endpoint, a key pair is most likely meant for AWS, so it is not used with `quorate dev`.
         let key = |name| if endpoint.is_some() { set(name) } else { None };
         let (access_key_id, secret_access_key, session_token) =
             match (key("AWS_ACCESS_KEY_ID"), key("AWS_SECRET_ACCESS_KEY")) {
@@ -136,8 +141,8 @@ impl Access {
                     defaults::SECRET_ACCESS_KEY.to_owned(),
                     None,
                 ),
-                (Some(_), None) => return Err(half_a_pair("AWS_SECRET_ACCESS_KEY")),
-                (None, Some(_)) => return Err(half_a_pair("AWS_ACCESS_KEY_ID")),
+                (Some(_), None) => return Err(incomplete_key_pair("AWS_SECRET_ACCESS_KEY")),
+                (None, Some(_)) => return Err(incomplete_key_pair("AWS_ACCESS_KEY_ID")),
             };
         let region = self
             .region
@@ -159,8 +164,8 @@ impl Access {
     }
 }
 
-/// AWS tools take one endpoint. Ours add the other nodes of `all`. A list that lacks that endpoint may be of another cluster, so it counts only
-/// where TLS would tell.
+/// Combines the single endpoint of AWS tools (`one`) with Quorate's list of endpoints (`all`). A list that lacks the single
+/// endpoint may belong to another cluster, so such a list is used only if TLS would detect the wrong cluster.
 fn combined(one: Option<String>, all: Option<String>) -> Option<String> {
     let (Some(first), Some(list)) = (&one, &all) else {
         return one.or(all);
@@ -179,12 +184,12 @@ fn combined(one: Option<String>, all: Option<String>) -> Option<String> {
     Some(list.join(","))
 }
 
-fn half_a_pair(missing: &str) -> Failure {
+fn incomplete_key_pair(missing: &str) -> Failure {
     Failure::new(
         Exit::Config,
-        format!("{missing} is not set, the other half of the key pair is"),
+        format!("{missing} is not set, but the other half of the key pair is set"),
     )
-    .next("set both or neither")
+    .next("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither")
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub(crate) enum Exit {
     Interrupted = 130,
 }
 
-/// A command that did not do what it was asked.
+/// A command's error, with its exit code and an optional hint.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: u8,
@@ -36,7 +36,7 @@ impl Failure {
         Self::with_code(exit as u8, what)
     }
 
-    /// For errors of other crates, which know their exit code.
+    /// Creates a failure with a numeric exit code, for errors of other crates that supply their own code.
     pub(crate) fn with_code(code: u8, what: impl Into<String>) -> Self {
         Self {
             code,
@@ -63,12 +63,13 @@ impl Failure {
         self
     }
 
-    /// For commands that have exit codes of their own.
+    /// Overrides the exit code, for commands that define their own codes.
     pub(crate) fn coded(mut self, code: u8) -> Self {
         self.code = code;
         self
     }
 
+    /// Adds a hint, which is printed on its own line after `next:`.
     pub(crate) fn next(mut self, next: impl Into<String>) -> Self {
         self.next = Some(next.into());
         self
@@ -80,14 +81,14 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.what)?;
         let mut cause = self.source.as_deref().map(|source| source as &dyn StdError);
-        let mut said = self.what.clone();
+        let mut previous = self.what.clone();
         while let Some(error) = cause {
             let text = error.to_string();
             // Some libraries repeat their cause in their own text.
-            if !said.contains(&text) {
+            if !previous.contains(&text) {
                 write!(f, ": {text}")?;
             }
-            said = text;
+            previous = text;
             cause = error.source();
         }
         match &self.next {
@@ -99,7 +100,7 @@ impl fmt::Display for Failure {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        let (exit, next) = judge(&error);
+        let (exit, next) = classify(&error);
         let what = error.to_string();
         let failure = match error {
             ClientError::Exception { request_id, .. } if !request_id.is_empty() => {
@@ -118,7 +119,7 @@ impl From<ClientError> for Failure {
 }
 
 /// The exit code for a failed call, and what the user can do about it.
-fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
+fn classify(error: &ClientError) -> (Exit, Option<&'static str>) {
     match error {
         ClientError::Exception { status: 403, .. } => (
             Exit::NotAuthorised,
@@ -138,11 +139,11 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
             ),
             "ClusterNotFoundException" => (
                 Exit::NotFound,
-                Some("`quorate cluster ls` shows the clusters there are"),
+                Some("`quorate cluster ls` lists the clusters"),
             ),
             "ServiceNotFoundException" => (
                 Exit::NotFound,
-                Some("`quorate service ls` shows the services there are"),
+                Some("`quorate service ls` lists the services"),
             ),
             code if code.contains("NotFound")
                 || message.contains("not found")
@@ -150,7 +151,7 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
             {
                 (Exit::NotFound, None)
             }
-            // The node has said what to do.
+            // The node's message already says what to do.
             "ServerException" if message.contains("quorate recover") => (Exit::Unreachable, None),
             "ServerException" | "ServiceUnavailableException" => (
                 Exit::Unreachable,
@@ -207,16 +208,16 @@ impl From<WaitError> for Failure {
     fn from(error: WaitError) -> Self {
         match error {
             WaitError::TimedOut { .. } => Self::new(Exit::WaitTimedOut, error.to_string())
-                .next("`quorate task describe TASK` tells why"),
+                .next("`quorate task describe TASK` shows the reason"),
             WaitError::Impossible { .. } => Self::new(Exit::Failed, error.to_string()),
             WaitError::Call(error) => error.into(),
         }
     }
 }
 
-/// A closed pipe (`quorate task ls | head`) is the usual cause of these.
+/// The usual cause of these I/O errors is a closed pipe, as in `quorate task ls | head`.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
-        Self::new(Exit::Failed, "input or output").because(error)
+        Self::new(Exit::Failed, "I/O error").because(error)
     }
 }

@@ -29,21 +29,23 @@ const GROUPS: [(&str, &str); 7] = [
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  quorate dev                     a cluster of three nodes and two agents on this machine
-  quorate launch nginx            from an image, or a directory with a Dockerfile, to a URL
-  quorate up                      run the Compose file here
-  eval \"$(quorate env)\"           point AWS tools at it; then: aws ecs list-tasks
-  quorate init                    found a production cluster; it prints the lines that join other machines
-  quorate status                  nodes and clusters at a glance
+  quorate dev                     run three nodes and two agents on this machine
+  quorate launch nginx            run an image and print its URL
+  quorate up                      deploy the Compose file in this directory
+  eval \"$(quorate env)\"           point AWS tools at `quorate dev`
+  quorate init                    create a production cluster
+  quorate status                  show problems, nodes and clusters
   quorate task run web --count 3 --wait
   quorate deploy web --image registry.example/web:2
   quorate logs web -f
 
-Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 wait timed out, 6 not authorised, 7 no leader or unreachable,
-64 configuration, 73 data directory, 74 disk holds less than promised, 98 port taken, 130 interrupted.
-`quorate deploy` has its own: see its --help. `exec` and `task run --attach` pass on the container's.";
+Exit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 wait timed out, 6 not authorised,
+7 no leader or cluster unreachable, 64 invalid configuration, 73 unusable data directory,
+74 the disk has lost acknowledged data, 98 port in use, 130 interrupted.
+`quorate deploy --help` lists the different exit codes of that command.
+`exec` and `task run --attach` exit with the container's exit code.";
 
-/// Each command gets its first sentence. Scripts find the lists by `Commands:`.
+/// Lists the commands in groups, each with the first sentence of its help. Scripts find the lists by the text `Commands:`.
 pub(crate) fn grouped(cli: Command) -> Command {
     let (header, literal, mut list) = (
         *cli.get_styles().get_header(),

@@ -7,12 +7,12 @@ use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::list_all;
 
-/// A shorter prefix is too easily a typo or the name of a service, such as `db`.
+/// The minimum length of a prefix. A shorter text is likely a typo or the name of a service, such as `db`.
 const DIGITS_MIN: usize = 4;
 /// The candidates that the error for an ambiguous prefix lists.
 const CANDIDATES_SHOWN: usize = 5;
 
-/// What an id names.
+/// The kind of resource that an id identifies.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Task,
@@ -30,7 +30,7 @@ impl Kind {
             && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
     }
 
-    /// Completes the prefixes among `texts`. One that matches nothing is left for the API to refuse.
+    /// Expands the prefixes among `texts` to full ids. A prefix without a match is returned unchanged, and the API rejects it.
     pub(crate) async fn complete(
         self,
         client: &Client,
@@ -114,7 +114,7 @@ fn unique(prefix: &str, ids: &[String]) -> Result<String, Failure> {
                     many.len()
                 ),
             )
-            .next("give more of the id"))
+            .next("give a longer prefix of the id"))
         }
     }
 }

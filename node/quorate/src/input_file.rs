@@ -9,11 +9,12 @@ use serde_json::{Map, Value};
 
 use crate::failure::{Exit, Failure};
 
-/// The object in a file; in standard input where the file is `-`.
+/// Reads a JSON or YAML object from a file, or from standard input if the path is `-`.
 pub(crate) fn object(path: &Path) -> Result<Map<String, Value>, Failure> {
     let shown = path.display();
-    let text = text(path)
-        .map_err(|error| Failure::new(Exit::Usage, format!("read {shown}")).because(error))?;
+    let text = text(path).map_err(|error| {
+        Failure::new(Exit::Usage, format!("cannot read {shown}")).because(error)
+    })?;
     let is_named_yaml = path
         .extension()
         .is_some_and(|ending| ending == "yaml" || ending == "yml");
@@ -27,7 +28,7 @@ pub(crate) fn object(path: &Path) -> Result<Map<String, Value>, Failure> {
     };
     let refuse = || {
         Failure::new(Exit::Usage, format!("{shown} is not an object in {format}"))
-            .next("`aws ecs OPERATION --generate-cli-skeleton` prints the shape")
+            .next("`aws ecs OPERATION --generate-cli-skeleton` prints the expected structure")
     };
     match parsed.map_err(|why| refuse().because(why))? {
         Value::Object(members) => Ok(members),

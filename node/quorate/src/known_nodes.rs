@@ -1,17 +1,17 @@
-//! The nodes that a cluster has named to this user's commands, kept in `~/.quorate/nodes`. AWS's settings hold one endpoint, and with these a
-//! command still gets through when that node is down.
+//! Caches a cluster's node addresses in `~/.quorate/nodes`. AWS's settings hold only one endpoint, so the cache lets a command
+//! fail over when that node is down.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// More are not read from the file, or written to it.
+/// The most addresses that are read from or written to the file.
 const NODES_MAX: usize = 16;
 
-/// The file of one endpoint.
+/// The cache file for one configured endpoint.
 pub(crate) struct KnownNodes(PathBuf);
 
 impl KnownNodes {
-    /// `None` unless the endpoint has TLS, which keeps a command from reaching another cluster at a remembered address.
+    /// Returns `None` for an endpoint without TLS, because only TLS detects that a cached address now belongs to another cluster.
     pub(crate) fn of(endpoint: &str, home: &Path) -> Option<Self> {
         let name = endpoint
             .strip_prefix("https://")?
@@ -27,7 +27,7 @@ impl KnownNodes {
             .collect()
     }
 
-    /// Takes `HOST:PORT` of each node. A home directory that cannot be written costs only the failover.
+    /// Stores each node's `HOST:PORT`. Write errors are ignored, because they only disable failover.
     pub(crate) fn write(&self, addresses: &[&str]) {
         let text: String = addresses
             .iter()

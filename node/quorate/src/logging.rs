@@ -17,24 +17,26 @@ use crate::failure::{Exit, Failure};
 pub(crate) const FILTER_DEFAULT: &str =
     "warn,openraft=error,quorate=info,quorate_server=info,quorate_agent=info";
 
-/// How a process logs; taken out of its settings.
+/// The logging settings of a node or an agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(crate) struct LogSettings {
-    /// A filter as of `RUST_LOG`: `info`, or `warn,quorate_server=debug`.
+    /// A filter in `RUST_LOG` syntax: `info`, or `warn,quorate_server=debug`.
     pub(crate) log: Option<String>,
     pub(crate) log_format: LogFormat,
 }
 
-/// How a process logs, as flags say it; part of the flags of a role.
+/// The logging flags that nodes and agents share.
 #[derive(Args, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct LogArgs {
-    /// Form of the log on standard error: text or json [default: text]
+    /// Format of the log on standard error: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     log_format: Option<String>,
-    /// What is logged: a level, or TARGET=LEVEL,... [default: info for Quorate, warn for the rest]
+    /// Log filter in RUST_LOG syntax: a level, or a comma-separated list of TARGET=LEVEL. A node's targets are quorate_server and
+    /// quorate_raft; the first covers both unless you name the second. Libraries other than openraft log nothing below info
+    /// [default: info for Quorate, warn for the rest]
     #[arg(long, value_name = "FILTER")]
     #[serde(skip_serializing_if = "Option::is_none")]
     log: Option<String>,
@@ -56,7 +58,7 @@ impl LogSettings {
     pub(crate) fn start(&self) -> Result<(), Failure> {
         let text = self.log.as_deref().unwrap_or(FILTER_DEFAULT);
         let filter = EnvFilter::try_new(with_moved_targets(text)).map_err(|error| {
-            let what = format!("log filter {text:?}");
+            let what = format!("invalid log filter {text:?}");
             Failure::new(Exit::Config, what)
                 .because(error)
                 .next("give a level (error, warn, info, debug, trace) or target=level,...")
@@ -93,8 +95,8 @@ fn colour_is_wanted() -> bool {
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Raft logged under `quorate_server::consensus` in the first release. The most specific directive for that still applies to it, unless the
-/// filter names `quorate_raft`.
+/// The first release logged Raft under `quorate_server::consensus`. To keep old filters working, the most specific directive for
+/// that target is copied to `quorate_raft`, unless the filter already names `quorate_raft`.
 fn with_moved_targets(filter: &str) -> String {
     let directives = filter
         .split(',')

@@ -1,5 +1,8 @@
-//! `quorate`: the one binary. It runs nodes and agents, a whole cluster for development, and the commands that operate
-//! one. Here is only the choice of the command; each lives in `commands/`.
+//! The `quorate` binary. It runs a node (a Raft member of the control plane), an agent (which runs tasks on a machine), a
+//! development cluster, and the operator commands that call the API.
+//!
+//! Start with `Command` below. Each command is implemented in `commands/`, gets its client from `access`, prints through
+//! `render`, and returns errors as a `failure::Failure`. Doc comments on clap types are the `--help` texts.
 
 mod access;
 mod commands;
@@ -39,13 +42,13 @@ use crate::commands::{
 use crate::failure::{Exit, Failure};
 use crate::signals::die_with;
 
-/// Entries, messages and paths of maps are many small pieces that come and go on several threads; the system's own costs a sixth of a node's time. This
-/// one also gives back what is free, so that a node under load does not grow.
+/// A node allocates many small objects on several threads, and the system allocator spends a sixth of the node's time on them.
+/// jemalloc also returns free memory to the system, so that a node under load does not grow.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// A highly available control plane with the Amazon ECS API, for machines of your own.
+/// A highly available control plane with the Amazon ECS API, for your own machines.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = &*build_info::version().leak(), arg_required_else_help = true, after_help = help::EXAMPLES)]
 struct Cli {
@@ -55,13 +58,14 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a cluster on this machine: nodes and agents as child processes, and a sample to look at
+    /// Run a development cluster with a sample application on this machine
     Dev(commands::dev::DevArgs),
     /// Print the variables that point AWS tools at `quorate dev`: eval "$(quorate env)"
     Env(env::EnvArgs),
-    /// Found a cluster with its own CA, run its first node, and print the lines that join other machines. Listens on all addresses by default
+    /// Create a new cluster, with this machine as its first node. Prints the commands with which other machines join. The cluster
+    /// gets its own certificate authority, and the node listens on all addresses by default
     Init(Box<server::ServerArgs>),
-    /// Make this machine a node or an agent of the cluster that made the token, and run it
+    /// Join this machine to a cluster as a node or an agent. The token determines the cluster and the role
     Join(setup::JoinArgs),
     /// Create, list and revoke the tokens with which machines join
     Token {
@@ -77,14 +81,14 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Be told when something needs attention: by webhook or e-mail
+    /// Send alerts by webhook or e-mail when something needs attention
     Alerts {
         #[command(subcommand)]
         command: commands::alerts::AlertsCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Say what of a Terraform stack or a task definition works here. Exits with 1 if anything would fail
+    /// Check whether a Terraform stack or a task definition works on Quorate. Exits with 1 if anything would fail
     Check(commands::check::CheckArgs),
     /// List and change the limits on what can be stored
     Quota {
@@ -107,7 +111,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Refuse plain HTTP and agents without a token from now on. Shows first who would be locked out
+    /// Require HTTPS for the API and join tokens for agents. Without --confirm, only shows who would be locked out
     Secure {
         #[command(flatten)]
         args: security::SecureArgs,
@@ -148,7 +152,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Deploy an image or a definition to a service, and watch until it is there
+    /// Deploy an image or a task definition to a service, and wait for the result
     Deploy {
         #[command(flatten)]
         args: deploy::DeployArgs,
@@ -162,14 +166,14 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Run the services of a Compose file. Shows the plan, and changes only what differs
+    /// Deploy the services of a Compose file. Shows a plan, and then changes only what differs from the file
     Up {
         #[command(flatten)]
         args: commands::compose::UpArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Remove what `up` made. Volumes are kept
+    /// Remove a Compose project that `quorate up` deployed. Volumes are kept
     Down {
         #[command(flatten)]
         args: commands::compose::ProjectArgs,
@@ -211,7 +215,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// List, describe, drain and patch container instances
+    /// List, drain, patch and remove container instances (the machines that run tasks)
     Instance {
         #[command(subcommand)]
         command: instance::InstanceCommand,
@@ -223,14 +227,14 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Say why a task is where it is, or where the next task of a service goes and why not elsewhere
+    /// Explain where a task was placed, or where a service's next task would go
     Why {
         #[command(flatten)]
         args: why::WhyArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Say what would come of a change, and change nothing: every move, and what would not fit
+    /// Preview a change without applying it. Shows which tasks would start and stop, and which would not fit
     #[command(after_help = plan::EXIT_CODES)]
     Plan {
         #[command(subcommand)]
@@ -238,21 +242,21 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Say what happened, or with --watch what happens: tasks, instances, services, deployments
+    /// Show or follow the events of tasks, instances, services and deployments
     Events {
         #[command(flatten)]
         args: events::EventsArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Say what is different between two moments, and whose calls made it so
+    /// Show what changed between two points in time, and who changed it
     Diff {
         #[command(flatten)]
         args: diff::DiffArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Create, list, switch off and on, and delete the access keys with which the API is called
+    /// Create, list, disable and delete access keys for the API
     Key {
         #[command(subcommand)]
         command: key::KeyCommand,
@@ -273,7 +277,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// List OpenID Connect providers, give their keys by hand, and let people sign in through one
+    /// List OpenID Connect providers, and configure single sign-on
     Oidc {
         #[command(subcommand)]
         command: commands::oidc::OidcCommand,
@@ -287,7 +291,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Forget the credentials that `login` saved
+    /// Delete the credentials that `quorate login` saved
     Logout(access::Access),
     /// Set, list and delete secrets (Secrets Manager)
     Secret {
@@ -296,21 +300,21 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// List, back up, restore and move sticky volumes
+    /// List, back up, restore and move sticky volumes. A sticky volume keeps its data on one machine, and its tasks run on that machine
     Volume {
         #[command(subcommand)]
         command: volume::VolumeCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Check the network between tasks, and list where they can be reached
+    /// Check the task network, and list the addresses of tasks
     Network {
         #[command(subcommand)]
         command: network::NetworkCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Load balancers: list, describe with targets and their health, configure
+    /// List, describe and configure load balancers
     Lb {
         #[command(subcommand)]
         command: commands::lb::LbCommand,
@@ -324,25 +328,25 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// When most nodes are lost for good: let the one whose disk is left go on alone. Says first what that would save
+    /// Recover from one surviving node after a majority is permanently lost. Without --confirm, only reports what would be kept and lost
     Recover(recover::RecoverArgs),
-    /// List the nodes of the control plane
+    /// List, add, replace and remove control plane nodes, or change the leader
     Node {
         #[command(subcommand)]
         command: node::NodeCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Plan the way to a new version of the program on all nodes
+    /// Plan an upgrade of Quorate on the nodes and agents
     Upgrade {
         #[command(subcommand)]
         command: upgrade::UpgradeCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Check this machine, and say how to fix each finding. Exits with 1 if a check fails
+    /// Check this machine for problems, and show how to fix them. Exits with 1 if a check fails
     Doctor(commands::doctor::DoctorArgs),
-    /// Collect what a bug report needs
+    /// Collect diagnostics for a bug report
     Debug {
         #[command(subcommand)]
         command: commands::debug::DebugCommand,
@@ -350,13 +354,16 @@ enum Command {
         client_args: ClientArgs,
     },
     /// Print the completion script for a shell
-    Completion { shell: clap_complete::Shell },
+    Completion {
+        /// The shell to print the script for
+        shell: clap_complete::Shell,
+    },
     /// Write the man pages into a directory
     #[command(hide = true)]
     Manual { directory: std::path::PathBuf },
     /// Run one node of the control plane
     Server(Box<server::ServerArgs>),
-    /// Run an agent: it runs tasks on this machine
+    /// Run an agent, which runs tasks on this machine
     Agent(Box<agent::AgentArgs>),
     /// Serve DNS and load balancers from the endpoint table in a directory. Agents start it
     #[command(name = quorate_agent::DATAPLANE_COMMAND, hide = true)]
@@ -365,12 +372,12 @@ enum Command {
         #[arg(default_value = "1")]
         threads: std::num::NonZeroUsize,
     },
-    /// Serve HTTP on $PORT and say which task answers
+    /// Run a sample HTTP server that reports which task answered
     SampleApp(sample_app::SampleAppArgs),
 }
 
 fn main() -> ExitCode {
-    // Before anything else: a shim is started for every container and must stay small.
+    // Shims are dispatched first, because every container has a shim, and a shim must stay small.
     let mut arguments = std::env::args_os().skip(1);
     match arguments.next().as_ref().and_then(|first| first.to_str()) {
         Some(quorate_agent::PROCESS_SHIM) => return quorate_agent::shim_main(arguments),
@@ -422,8 +429,7 @@ fn run(command: Command) -> Result<(), Failure> {
     }
 }
 
-/// The commands for which one thread is enough. `dev` needs it to be one: its children are bound to the thread that
-/// starts them.
+/// Runs the commands that need only one thread. `dev` requires that: the kernel ties its children to the thread that starts them.
 #[expect(
     clippy::too_many_lines,
     reason = "one flat match, with an arm for each command"
@@ -566,7 +572,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
     }
 }
 
-/// The process ends with `parent`, if that is given.
+/// Builds a node's Tokio runtime. If `parent` is given, this process exits when that process dies.
 fn node_runtime(parent: Option<i32>) -> Result<Runtime, Failure> {
     parent.map_or(Ok(()), die_with)?;
     runtime(Builder::new_multi_thread().worker_threads(Threads::beside_raft()))
@@ -578,8 +584,7 @@ fn agent_runtime(parent: Option<i32>) -> Result<Runtime, Failure> {
 }
 
 fn runtime(builder: &mut Builder) -> Result<Runtime, Failure> {
-    builder
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::new(Exit::Failed, "start the runtime").because(error))
+    builder.enable_all().build().map_err(|error| {
+        Failure::new(Exit::Failed, "cannot start the async runtime").because(error)
+    })
 }

@@ -1,4 +1,4 @@
-//! An answer of the API in full, for people: JSON without its punctuation, and without what is empty.
+//! Renders an API response as an indented outline, without JSON's punctuation and without empty lists and objects.
 
 use std::fmt::Write as _;
 
@@ -30,7 +30,7 @@ fn outline_into(out: &mut String, value: &Value, indent: usize) {
     }
 }
 
-/// One line, or a head and what is under it; nothing for what is empty.
+/// Writes a scalar on one line, or a heading followed by the indented children. Empty lists and objects are skipped.
 fn outline_member(out: &mut String, head: &str, member: &Value, indent: usize) {
     let written = match member {
         Value::Object(inner) if inner.is_empty() => Ok(()),

@@ -16,14 +16,14 @@ use crate::response::Typed;
 /// The form of a command's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Columns for people.
+    /// Human-readable tables and text.
     #[default]
     Table,
-    /// The ECS API's own names, as `aws ecs` prints them.
+    /// JSON with the API's own field names, as `aws ecs` prints it.
     Json,
 }
 
-/// Rows under upper-case heads, in columns two spaces apart.
+/// Renders a table with a header line, and two spaces between columns.
 pub(crate) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     // Never wrapped: a row is a line, so that `grep` and `awk` work on it.
@@ -49,7 +49,7 @@ pub(crate) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>)
         .collect()
 }
 
-/// Prints a response in the form asked for; `as_table` makes the form for people.
+/// Prints a response in the requested format. `as_table` renders the human-readable form.
 pub(crate) fn show<T: DeserializeOwned + Default>(
     format: Format,
     json: &Value,

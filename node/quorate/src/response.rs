@@ -5,7 +5,7 @@ use quorate_responses::WithJson;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Extends the JSON of a response.
+/// Deserializes a JSON response into its Rust type.
 pub(crate) trait Typed {
     fn typed<T: DeserializeOwned + Default>(self) -> Result<T, ClientError>;
 

@@ -1,4 +1,5 @@
-//! `quorate sample-app`: a tiny HTTP server to have something to run. It says which task answers, logs each request, and shuts down gracefully.
+//! `quorate sample-app`: a tiny HTTP server for demonstrations. It reports which task answered, logs each request, and shuts down
+//! gracefully.
 
 use std::convert::Infallible;
 use std::io::Write as _;
@@ -36,21 +37,21 @@ pub(crate) struct SampleAppArgs {
 pub(crate) async fn run(args: &SampleAppArgs) -> Result<(), Failure> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, args.port));
     let failed = |error: std::io::Error| {
-        Failure::new(Exit::PortTaken, format!("listen on {address}")).because(error)
+        Failure::new(Exit::PortTaken, format!("cannot listen on {address}")).because(error)
     };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let _ = writeln!(std::io::stdout(), "listening on {address}");
     let greeting = Bytes::from(format!("{}\n", greeting(|name| std::env::var(name).ok())));
-    until_signal(async |told| {
+    until_signal(async |shutdown| {
         let open = GracefulShutdown::new();
         loop {
             let stream = tokio::select! {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => stream,
-                    // Out of descriptors, or gone already: the next one may be better.
+                    // Accept errors are transient: the process is out of file descriptors, or the client has disconnected.
                     Err(_) => { tokio::time::sleep(Duration::from_millis(50)).await; continue }
                 },
-                () = told.cancelled() => break,
+                () = shutdown.cancelled() => break,
             };
             let greeting = greeting.clone();
             let service = service_fn(move |request: Request<_>| {

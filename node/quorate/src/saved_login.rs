@@ -10,7 +10,7 @@ use crate::failure::{Exit, Failure};
 
 pub(crate) struct SavedLogin(PathBuf);
 
-/// It is not used in its last seconds.
+/// Whether the credentials are valid for more than another 10 seconds.
 pub(crate) fn is_current(login: &Login) -> bool {
     login.expires_at > (jiff::Timestamp::now().as_second() + 10) as f64
 }
@@ -30,10 +30,10 @@ impl SavedLogin {
         parsed.map(Some).map_err(|error| {
             Failure::new(
                 Exit::Config,
-                format!("read the sign-in in {}", self.0.display()),
+                format!("cannot read the sign-in in {}", self.0.display()),
             )
             .because(error)
-            .next("quorate login; or to use an access key, quorate logout")
+            .next("run `quorate login` again, or run `quorate logout` to use an access key")
         })
     }
 
@@ -44,13 +44,13 @@ impl SavedLogin {
             .map_or(Ok(()), fs::create_dir_all)
             .and_then(|()| write_secret(&self.0, &serde_json::json!(login).to_string()));
         written.map_err(|error| {
-            Failure::new(Exit::Failed, format!("write {}", self.0.display())).because(error)
+            Failure::new(Exit::Failed, format!("cannot write {}", self.0.display())).because(error)
         })
     }
 
     pub(crate) fn remove(&self) -> Result<(), Failure> {
         remove_secret(&self.0).map_err(|error| {
-            Failure::new(Exit::Failed, format!("remove {}", self.0.display())).because(error)
+            Failure::new(Exit::Failed, format!("cannot remove {}", self.0.display())).because(error)
         })
     }
 }

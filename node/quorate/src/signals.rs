@@ -10,14 +10,14 @@ use tokio_util::sync::CancellationToken;
 use crate::failure::{Exit, Failure};
 
 /// The signals that ask a process to end.
-pub(crate) struct Endings {
+pub(crate) struct ShutdownSignals {
     terminate: Stream,
     interrupt: Stream,
     hang_up: Stream,
 }
 
-impl Endings {
-    /// From here on the signals no longer kill the process. To be called on a runtime.
+impl ShutdownSignals {
+    /// Installs the handlers, so that the signals no longer kill the process. Must be called within a Tokio runtime.
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -26,7 +26,7 @@ impl Endings {
         })
     }
 
-    /// The next of them, whichever it is.
+    /// Waits for any of the signals.
     pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -49,15 +49,15 @@ pub(crate) async fn unless_interrupted<T>(
 pub(crate) async fn until_signal<T>(
     work: impl AsyncFnOnce(CancellationToken) -> T,
 ) -> Result<T, Failure> {
-    let mut endings = Endings::new()
-        .map_err(|error| Failure::new(Exit::Failed, "watch for signals").because(error))?;
+    let mut signals = ShutdownSignals::new()
+        .map_err(|error| Failure::new(Exit::Failed, "cannot watch for signals").because(error))?;
     let token = CancellationToken::new();
     let work = work(token.clone());
     tokio::pin!(work);
     loop {
         tokio::select! {
             result = &mut work => return Ok(result),
-            () = endings.next() => {
+            () = signals.next() => {
                 if token.is_cancelled() {
                     exit(Exit::Interrupted as i32);
                 }
@@ -67,13 +67,13 @@ pub(crate) async fn until_signal<T>(
     }
 }
 
-/// Binds this process to the one that started it: when that one dies, in whatever way, this one gets SIGTERM.
-/// To be called on the main thread before others exist, for the kernel ties this to threads.
+/// Makes the kernel send this process SIGTERM when its parent dies. Call it on the main thread before other threads start,
+/// because the kernel keeps this setting per thread.
 pub(crate) fn die_with(parent: i32) -> Result<(), Failure> {
     set_parent_process_death_signal(Some(Signal::TERM)).map_err(|error| {
-        Failure::new(Exit::Failed, "ask for a signal at the parent's death").because(error)
+        Failure::new(Exit::Failed, "cannot set the parent-death signal").because(error)
     })?;
-    // It may have died before we asked.
+    // The parent may have died before the signal was set.
     match getppid().map(Pid::as_raw_nonzero) {
         Some(now) if now.get() == parent => Ok(()),
         _ => Err(Failure::new(

@@ -14,12 +14,12 @@ use crate::signals::until_signal;
 pub(crate) async fn supervised<T>(
     work: impl AsyncFnOnce(CancellationToken, Watchdog) -> T,
 ) -> Result<T, Failure> {
-    until_signal(async move |told| {
-        let working = work(told.clone(), Watchdog::new());
+    until_signal(async move |shutdown| {
+        let working = work(shutdown.clone(), Watchdog::new());
         tokio::pin!(working);
         let ended = tokio::select! {
             biased;
-            () = told.cancelled() => None,
+            () = shutdown.cancelled() => None,
             ended = &mut working => Some(ended),
         };
         notify(NotifyState::Stopping);
@@ -31,37 +31,37 @@ pub(crate) async fn supervised<T>(
     .await
 }
 
-/// Turns of a main loop, of which the supervisor hears the first, and later ones as often as it asked for.
+/// Reports the main loop's liveness. The first iteration sends `READY`, and later iterations send keep-alives at the supervisor's interval.
 pub(crate) struct Watchdog {
-    /// Half the time after which the supervisor takes a silent process for dead; none if it does not watch.
+    /// The keep-alive interval, which is half of the supervisor's watchdog timeout. `None` if the watchdog is disabled.
     every: Option<Duration>,
-    told: Option<Instant>,
+    notified_at: Option<Instant>,
 }
 
 impl Watchdog {
     fn new() -> Self {
         Self {
             every: sd_notify::watchdog_enabled().map(|time_limit| time_limit / 2),
-            told: None,
+            notified_at: None,
         }
     }
 
-    /// The loop has turned once more.
+    /// Records one iteration of the main loop, and notifies the supervisor if that is due.
     pub(crate) fn turn(&mut self) {
         let now = Instant::now();
-        let news = match (self.told, self.every) {
+        let state = match (self.notified_at, self.every) {
             (None, _) => NotifyState::Ready,
-            (Some(told), Some(every)) if now - told >= every => NotifyState::Watchdog,
+            (Some(notified_at), Some(every)) if now - notified_at >= every => NotifyState::Watchdog,
             (Some(_), _) => return,
         };
-        self.told = Some(now);
-        notify(news);
+        self.notified_at = Some(now);
+        notify(state);
     }
 }
 
 /// A failed notification is ignored: the supervisor applies its own timeout.
-fn notify(news: NotifyState) {
-    if let Err(error) = sd_notify::notify(&[news]) {
+fn notify(state: NotifyState) {
+    if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "the supervisor at NOTIFY_SOCKET could not be notified");
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct TargetArgs {
 }
 
 pub(crate) enum Target {
-    /// Its name.
+    /// The service's name.
     Service(String),
     /// An id, or a prefix that no task in the cluster's state has.
     Task(String),
@@ -43,7 +43,7 @@ impl TargetArgs {
         .next("list them with `quorate service ls` and `quorate task ls --status all`")
     }
 
-    /// A service wins over a task whose id starts with its name.
+    /// Resolves the argument. A service takes precedence over a task whose id starts with the service's name.
     pub(crate) async fn resolve(&self, client: &Client) -> Result<Target, Failure> {
         let name = short(&self.target);
         if !self.target.contains(":task/") {
@@ -69,7 +69,7 @@ impl TargetArgs {
             .map(Target::Task)
     }
 
-    /// The task to open a session in, as DescribeTasks shows it. Of a service it is the newest that runs.
+    /// Returns the task to open a session in. For a service, this is its newest running task.
     pub(crate) async fn running_task(&self, client: &Client) -> Result<ecs::Task, Failure> {
         let (ids, is_service) = match self.resolve(client).await? {
             Target::Task(id) if id.len() < 32 => return Err(self.not_found()),

@@ -15,7 +15,7 @@ const PACKAGED_SETTINGS: &str = "/etc/quorate";
 const PACKAGED_STATE: &str = "/var/lib/quorate";
 /// The user and group of a packaged node.
 const USER: &str = "quorate";
-/// Settings that are paths. The next start may be in another directory.
+/// Settings that are paths. They are saved as absolute paths, because the next start may have another working directory.
 const PATHS: [&str; 5] = ["data-dir", "key-file", "tls-cert", "tls-key", "backup-dir"];
 
 /// A node or an agent on this machine.
@@ -74,9 +74,9 @@ pub(crate) fn packaged_backups() -> PathBuf {
     Path::new(PACKAGED_STATE).join("backup")
 }
 
-/// Gives files to the user of a packaged node.
+/// Makes the packaged node's user the owner of these paths.
 pub(crate) fn give_to_node(paths: &[&Path]) -> Result<(), Failure> {
-    // Root's umask may have closed it.
+    // Root's umask may have made the parent directory inaccessible to that user.
     run(Command::new("install").args(["-d", "-m", "755", PACKAGED_STATE]))?;
     run(Command::new("chown")
         .args(["-R", &format!("{USER}:{USER}"), "--"])
@@ -92,7 +92,7 @@ pub(crate) fn show_to_node(file: &Path) -> Result<(), Failure> {
 /// Puts `settings` into the file, in place of those with the same keys. Other lines stay. The file gets mode 0600.
 pub(crate) fn write_settings(file: &Path, mut settings: Table) -> Result<(), Failure> {
     let failed = |error: io::Error| {
-        Failure::new(Exit::Config, format!("write {}", file.display())).because(error)
+        Failure::new(Exit::Config, format!("cannot write {}", file.display())).because(error)
     };
     for (_, value) in settings
         .iter_mut()

@@ -17,7 +17,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("nodes", Shape::Texts),
         Key::with_flag("attributes", "--attribute", Shape::Pairs),
         Key::new("cpu", Shape::Number),
-        Key::new("keep-secret-files", Shape::Truth),
+        Key::new("keep-secret-files", Shape::Boolean),
         Key::new("memory", Shape::Number),
         Key::new("reserved-memory", Shape::Number),
         Key::new("efs", Shape::Pairs),
@@ -32,72 +32,79 @@ pub(crate) const ROLE: Role = Role {
     ],
 };
 
-/// Every flag is also a key of the file, and a variable: --data-dir, `data-dir = "..."`, QUORATE_AGENT_DATA_DIR. Flags
-/// win over variables, and these over the file. `hooks` and `registry-auth` have no flag.
+/// Every flag can also be set in the settings file or as a variable: --data-dir, `data-dir = "..."`, QUORATE_AGENT_DATA_DIR. A
+/// flag overrides a variable, and a variable overrides the file. `hooks` and `registry-auth` have no flag.
 #[derive(Args, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct AgentArgs {
-    /// TOML file with any of these settings [env: QUORATE_AGENT_CONFIG]
+    /// TOML file to read settings from. Flags and environment variables override the file [env: QUORATE_AGENT_CONFIG]
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub(crate) config: Option<PathBuf>,
-    /// Peer addresses of one or more nodes, separated by commas [default: 127.0.0.1:6571]
+    /// Peer addresses of one or more nodes, separated by commas. The agent discovers the other nodes [default: 127.0.0.1:6571]
     #[arg(long, value_name = "ADDRS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     nodes: Option<String>,
-    /// Cluster to join [default: default]
+    /// ECS cluster to join. A cluster other than `default` must already exist [default: default]
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
-    /// Join token, used if the cluster does not know this agent yet; it gives --nodes and --cluster (better in the file or a variable, where `ps` does not show it)
+    /// Join token, used if the cluster does not know this agent yet. The token supplies the defaults of --nodes and --cluster,
+    /// and a different cluster is rejected. Prefer the settings file or a variable, because `ps` shows flags
     #[arg(long, value_name = "TOKEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<String>,
-    /// Directory of the agent's identity and, with the process runtime, of its containers [default: /var/lib/quorate/agent]
+    /// Directory for the agent's identity, its task assignments, and the containers of the process runtime. An agent that starts
+    /// with a copy of this directory is treated as a duplicate [default: /var/lib/quorate/agent]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<String>,
-    /// What runs containers: docker, process, or auto (Docker if an engine answers at the first start); it cannot be changed later [default: auto]
+    /// Container runtime: docker, process or auto. auto chooses Docker if Docker answers at the agent's first start. The runtime
+    /// cannot be changed later. The packaged agent.toml sets docker [default: auto]
     #[arg(long, value_name = "RUNTIME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     runtime: Option<String>,
-    /// Where the Docker engine listens, unix:///PATH or tcp://HOST:PORT [default: DOCKER_HOST, else the usual socket]
+    /// Address of the Docker engine, as unix:///PATH or tcp://HOST:PORT [default: DOCKER_HOST, or else Docker's standard socket]
     #[arg(long, value_name = "URL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     docker_host: Option<String>,
-    /// Attribute for placement, NAME=VALUE (repeatable; in the file: a table `attributes`)
+    /// Placement attribute to add to the detected attributes, as NAME=VALUE (repeatable). In the settings file, use the table `attributes`
     #[arg(long = "attribute", value_name = "PAIR")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     attributes: Vec<String>,
-    /// CPU units to offer, 1024 a core [default: all]
+    /// CPU units to offer to tasks. One core is 1024 units [default: all]
     #[arg(long, value_name = "UNITS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cpu: Option<String>,
-    /// Memory to offer, in MiB [default: all]
+    /// Memory to offer to tasks, in MiB [default: all]
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     memory: Option<String>,
-    /// Memory to keep for the system, in MiB [default: 0]
+    /// Memory to keep for the system, in MiB. It is subtracted from --memory [default: 0]
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_memory: Option<String>,
-    /// Id of a GPU that tasks may be given (repeatable; in the file: `gpus`) [default: those that NVIDIA's driver shows]
+    /// Id of a GPU to offer to tasks (repeatable). Agents on one machine must not share a GPU. In the settings file, use the list
+    /// `gpus`; an empty list offers none [default: all GPUs of the NVIDIA driver]
     #[arg(long = "gpu", value_name = "ID")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     gpus: Vec<String>,
-    /// Host port never to give to tasks (repeatable; in the file: `reserved-ports`)
+    /// Host port that is never given to tasks (repeatable). Ports that are in use when the agent starts are also reserved. In the
+    /// settings file, use the list `reserved-ports`
     #[arg(long = "reserved-port", value_name = "PORT")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reserved_ports: Vec<String>,
-    /// Host ports for dynamic mappings; agents on one machine must not share any [default: 61000-65535]
+    /// Range of host ports for dynamic port mappings. The ranges of agents on one machine must not overlap [default: 61000-65535]
     #[arg(long, value_name = "FIRST-LAST")]
     #[serde(skip_serializing_if = "Option::is_none")]
     dynamic_ports: Option<String>,
-    /// How long containers of ended tasks stay, so that their logs can be read: 30m, 10s; 0s removes them at once [default: 3h]
+    /// How long the containers of stopped tasks are kept, so that their logs can be read. At most the newest 500 tasks are kept.
+    /// 0s removes containers immediately [default: 3h]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cleanup_wait: Option<String>,
-    /// Keep secret files on disk instead of in memory, so that their tasks can restart after a reboot while no node is in reach
+    /// Store secret files unencrypted in --data-dir instead of in memory. Tasks that use them can then restart after a reboot
+    /// even if no leader is reachable
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     keep_secret_files: bool,
@@ -105,70 +112,74 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "WHEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_pull_behavior: Option<String>,
-    /// An image that this agent pulled is removed after it was unused for this long [default: 24h]
+    /// How long an image must be unused before the agent removes it. Only images that the agent pulled are removed [default: 24h]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_cleanup_age: Option<String>,
-    /// Above this use of the engine's disk, unused images are removed sooner [default: 85]
+    /// Usage of Docker's disk, in percent, above which unused images are removed before --image-cleanup-age has passed [default: 85]
     #[arg(long, value_name = "PERCENT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_cleanup_disk_percent: Option<String>,
-    /// Limit of open files of a container whose definition has none; 0 leaves it to Docker [default: 65535]
+    /// Limit on open files for a container that has no `nofile` in its ulimits. Docker's own limit applies if this is 0, or if
+    /// the agent's hard limit is lower [default: 65535]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_open_files: Option<String>,
-    /// Disk space for container output that the nodes do not have yet, in MiB [default: 512]
+    /// Disk space for buffering container output until the nodes have received it, in MiB [default: 512]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     log_buffer_mib: Option<String>,
-    /// Directory in which an EFS file system or access point is mounted, ID=PATH (repeatable; in the file: a table `efs`)
+    /// Local directory that provides an EFS file system or access point, as ID=PATH (repeatable). In the settings file, use the table `efs`
     #[arg(long, value_name = "PAIR")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     efs: Vec<String>,
-    /// S3-compatible endpoint that holds environment files
+    /// S3-compatible endpoint from which the environment files of tasks are read
     #[arg(long, value_name = "URL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     s3_endpoint: Option<String>,
-    /// Region that requests to it are signed for [default: us-east-1]
+    /// Region for signing requests to --s3-endpoint [default: us-east-1]
     #[arg(long, value_name = "REGION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     s3_region: Option<String>,
-    /// Port of the task metadata endpoint [default: 6577; further agents of a machine choose a free one once]
+    /// Port of the task metadata endpoint. If this is not set, the agent keeps the port of its first start. An agent that is not
+    /// root, or is not the machine's first agent, chooses a free port from 51679 upwards [default: 6577]
     #[arg(long, value_name = "PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata_port: Option<String>,
-    /// Addresses, security groups and DNS for tasks: auto (as root with Docker and nft), required, or off [default: auto]
+    /// Whether to join the task network, which gives tasks addresses, security groups and DNS: auto, required or off. auto joins
+    /// if the agent runs as root and has Docker and nft [default: auto]
     #[arg(long, value_name = "WHEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_network: Option<String>,
-    /// MTU of the task network [default: that of the machine's interface, less 50]
+    /// MTU of the tasks' network interfaces [default: the MTU of the machine's interface minus 50]
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_mtu: Option<String>,
-    /// File with the name servers for names that are not the cluster's [default: /etc/resolv.conf]
+    /// File that lists the name servers to which DNS queries for names outside the cluster are forwarded [default: /etc/resolv.conf]
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     resolv_conf: Option<String>,
-    /// Where load balancers listen, if this instance serves them [default: 0.0.0.0]
+    /// IP address on which load balancers listen, if this instance serves them [default: 0.0.0.0]
     #[arg(long, value_name = "ADDRESS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     ingress_address: Option<String>,
-    /// Where the proxy serves its Prometheus metrics [default: 127.0.0.1:6576]
+    /// Address on which the load balancer proxy serves its Prometheus metrics [default: 127.0.0.1:6576]
     #[arg(long, value_name = "ADDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy_metrics: Option<String>,
-    /// The proxy's worker threads [default: one for each core, up to 4]
+    /// Number of worker threads of the load balancer proxy [default: one for each core, up to 4]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy_threads: Option<String>,
-    /// Settings file of Amazon's agent; if empty, neither it nor the ECS_* variables are read [default: /etc/ecs/ecs.config]
+    /// Settings file of Amazon's ECS agent. Quorate's own settings override it. With an empty value, neither that file nor the
+    /// ECS_* variables are read [default: /etc/ecs/ecs.config]
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     ecs_config: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     log: LogArgs,
-    /// End when this process, our parent, does
+    /// Exit when the parent process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     #[serde(skip)]
     pub(crate) die_with: Option<i32>,
@@ -179,7 +190,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<(), Failure> {
     serve(Given::here(&args, args.config.clone())).await
 }
 
-/// The settings with those of Amazon's agent beneath them, and the names of Amazon's that are ignored.
+/// Loads the agent's settings, using those of Amazon's agent as defaults. Also returns the names of Amazon's settings that are ignored.
 pub(crate) fn settings(mut given: Given) -> Result<(Config, LogSettings, Vec<String>), Failure> {
     let (own, _) = load(&ROLE, given.clone(), |_: &Config| Ok(()))?;
     let ecs = ecs_config::read(&own.ecs_config, &given.variables)?;
@@ -197,15 +208,16 @@ pub(crate) async fn serve(given: Given) -> Result<(), Failure> {
             "these settings of Amazon's agent have no counterpart and are ignored"
         );
     }
-    let result = supervised(async move |told, mut turns| {
-        quorate_agent::run(config, told, || turns.turn()).await
+    let result = supervised(async move |shutdown, mut watchdog| {
+        quorate_agent::run(config, shutdown, || watchdog.turn()).await
     })
     .await?;
-    result.map_err(|error| Failure::with_code(error.exit_code(), "the agent ends").because(error))
+    result
+        .map_err(|error| Failure::with_code(error.exit_code(), "the agent stopped").because(error))
 }
 
 pub(crate) async fn run_dataplane(directory: &Path) -> Result<(), Failure> {
     LogSettings::default().start()?;
     let result = quorate_dataplane::run(directory).await;
-    result.map_err(|error| Failure::new(Exit::Failed, "run the data plane").because(error))
+    result.map_err(|error| Failure::new(Exit::Failed, "the data plane failed").because(error))
 }

@@ -1,4 +1,4 @@
-//! `quorate alerts`: who is told when something needs attention.
+//! `quorate alerts`: manages the recipients of alerts and the mail settings.
 
 use std::io::{self, BufRead as _, Read as _};
 use std::time::Duration;
@@ -15,29 +15,29 @@ use crate::render::{row, show, table};
 use crate::response::Typed as _;
 
 const PASSWORD_MAX_BYTES: u64 = 4096;
-/// Longer than one attempt.
+/// How long `alerts test` waits. It is longer than one delivery attempt.
 const TEST_LIMIT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlertsCommand {
-    /// Send whatever enters or leaves the attention list of `status` to a webhook or an e-mail address
+    /// Add a recipient, who is notified whenever a problem appears in `quorate status` or is resolved
     Add {
-        /// The webhook's URL, or the address
+        /// Webhook URL or e-mail address
         url: String,
-        /// Instead, GET the URL every minute, so that an outside monitor notices when the cluster is down
+        /// Send a GET request to the URL every minute instead of alerts, so that an external monitor notices when the cluster is down
         #[arg(long)]
         heartbeat: bool,
     },
-    /// List the recipients of alerts and of topics, with their failures
+    /// List the recipients of alerts and of SNS topics, with their delivery failures
     Ls,
     /// Remove a recipient of alerts or heartbeats
     Rm {
-        /// Its id, URL or address
+        /// Id, URL or e-mail address of the recipient
         id: String,
     },
-    /// Send a message to each recipient of alerts. Exits with 1 unless all take it
+    /// Send a test message to each recipient of alerts. Exits with 1 if a delivery fails
     Test,
-    /// Set the mail server and other settings of alerts and topics. An empty value resets one
+    /// Set the mail server and other settings of alerts and SNS topics. An empty value resets a setting
     Configure(Settings),
 }
 
@@ -47,16 +47,16 @@ pub(crate) struct Settings {
     /// The mail server: `smtp://HOST:587` (STARTTLS), `smtps://HOST:465` or `smtp+plain://HOST:25`
     #[arg(long, value_name = "URL")]
     smtp: Option<String>,
-    /// The user there. The password is read from standard input
+    /// User name at the mail server. The password is read from standard input
     #[arg(long, value_name = "USER")]
     smtp_user: Option<String>,
-    /// The sender of e-mail
+    /// Sender address of e-mails
     #[arg(long, value_name = "ADDRESS")]
     from: Option<String>,
-    /// Where subscribers reach the API, for links in messages [default: the leader's address]
+    /// URL at which subscribers reach the API, used for links in messages [default: the leader's address]
     #[arg(long, value_name = "URL")]
     public_url: Option<String>,
-    /// Let everyone's URLs lead to this range, even if it is local (repeatable; replaces the list)
+    /// Allow the webhook URLs of all users to point into this address range, even if it is local (repeatable). Replaces the current list
     #[arg(long, value_name = "CIDR")]
     allow_address: Option<Vec<String>>,
 }
@@ -97,13 +97,13 @@ pub(crate) async fn run(command: AlertsCommand, client_args: &ClientArgs) -> Res
     if has_failed {
         return Err(Failure::new(
             Exit::Failed,
-            "a recipient has not taken the test message",
+            "the test message was not delivered to every recipient",
         ));
     }
     Ok(())
 }
 
-/// Waits until each recipient has taken all its messages or has failed once, and returns whether none has.
+/// Sends a test message, and waits until each recipient has received all its messages or has failed once. Returns whether all succeeded.
 async fn test(client: &Client) -> Result<bool, Failure> {
     let (before, deadline): (Alerts, _) = (
         client
@@ -155,7 +155,7 @@ fn render(alerts: &Alerts) -> String {
     let mut lines = vec![
         match alerts.recipients.is_empty() {
             true => {
-                "Nobody is told of problems. Add a webhook or an address: quorate alerts add URL"
+                "Alerts have no recipients. To add a webhook or an e-mail address, run: quorate alerts add URL"
                     .to_owned()
             }
             false => table(

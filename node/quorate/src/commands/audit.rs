@@ -14,25 +14,25 @@ use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {
-    /// Only lines since then: a span such as 10m or 2d, or a time in RFC 3339
+    /// Show only calls since this time. Give an age such as 10m or 2d, or an RFC 3339 time
     #[arg(long, value_name = "WHEN", value_parser = since)]
     since: Option<i64>,
-    /// Only lines until then
+    /// Show only calls until this time. Give an age such as 10m or 2d, or an RFC 3339 time
     #[arg(long, value_name = "WHEN", value_parser = since)]
     until: Option<i64>,
-    /// A part of the caller's ARN, or of its access key's id
+    /// Show only calls whose caller's ARN or access key id contains this text
     #[arg(long, value_name = "TEXT")]
     principal: Option<String>,
-    /// A part of the action, in any case, such as ecs:Update
+    /// Show only calls whose action contains this text, such as ecs:Update. Case is ignored
     #[arg(long, value_name = "TEXT")]
     action: Option<String>,
-    /// A part of a resource's ARN
+    /// Show only calls on a resource whose ARN contains this text
     #[arg(long, value_name = "TEXT")]
     resource: Option<String>,
-    /// Only calls with this decision
+    /// Show only calls that were allowed, or only calls that were denied
     #[arg(long, value_parser = ["allow", "deny"])]
     decision: Option<String>,
-    /// The newest so many, at most 500
+    /// Show the newest N calls, at most 500
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: u32,
 }

@@ -1,4 +1,4 @@
-//! `quorate backup`: the state of a cluster in a file, and a new cluster from it.
+//! `quorate backup`: saves the cluster's state to a file, inspects backups, and dispatches the restore and off-site commands.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write as _};
@@ -24,50 +24,50 @@ use crate::outline::outline;
 use crate::render::show_text;
 use crate::response::Typed;
 
-/// A read from the disk; large, because all is read in order.
+/// The size of the read buffer. It is large because backups are read sequentially.
 const READ_BYTES: usize = 1 << 20;
 
-/// What can be done with backups.
+/// The subcommands for backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// Send the state, the images and the backups of all volumes to a bucket or a directory, encrypted and on a schedule
     Offsite(OffSiteArgs),
-    /// Save the state as of now, from any node: all but the containers themselves. Access keys in it stay sealed with the key file
+    /// Save the cluster's current state to a file. Containers are not included. Access keys in the backup stay encrypted with the key file
     Save {
-        /// Where to [default: quorate-TIME.backup]
+        /// File to write [default: quorate-TIME.backup]
         file: Option<PathBuf>,
         /// Encrypt the backup with this key file, which must be the cluster's
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
-        /// Also copy the image layers and volume backups that this directory lacks. Image layers are not encrypted
+        /// Also copy new image layers and volume backups to this directory. Image layers are not encrypted
         #[arg(long, value_name = "DIR")]
         blobs: Option<PathBuf>,
     },
-    /// Say what is in a backup, and whether it is whole. Asks no node
+    /// Verify a backup and show its contents. Needs no running cluster
     Inspect {
         /// A backup file, or the URL or directory of the off-site backup
         file: PathBuf,
         #[command(flatten)]
         source: SourceArgs,
-        /// The key file. An encrypted backup needs it; for any other, a warning says if it does not fit
+        /// The cluster's key file, required for an encrypted backup. For an unencrypted backup, a warning is printed if the key file does not match
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
-    /// Make this machine the first node of a new cluster with the backup. Asks no node
+    /// Restore a backup as a new cluster, with this machine as its first node. Needs no running cluster
     Restore(RestoreArgs),
     /// After a restore: confirm that the original cluster is gone, so that this cluster takes its place
     TakeOver {
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Even if the original cluster has made backups since the restore
+        /// Take over even if the original cluster has made backups since the restore
         #[arg(long)]
         force: bool,
     },
 }
 
 pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Result<(), Failure> {
-    let told = match command {
+    let summary = match command {
         BackupCommand::Save {
             file,
             key_file,
@@ -88,9 +88,9 @@ pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Res
         } => match source.open(&file, key_file.as_deref())? {
             Some(off_site) => {
                 let (loaded, names) = Box::pin(source.load(&off_site)).await?;
-                let mut told = contents(&loaded);
-                told["offSiteBackups"] = json!(names);
-                told
+                let mut summary = contents(&loaded);
+                summary["offSiteBackups"] = json!(names);
+                summary
             }
             None => inspect(&file, key_file.as_deref())?,
         },
@@ -107,7 +107,7 @@ pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Res
         }
         BackupCommand::TakeOver { yes, force } => return take_over(client_args, yes, force).await,
     };
-    show_text(client_args.output, &told, &outline(&told))
+    show_text(client_args.output, &summary, &outline(&summary))
 }
 
 async fn take_over(
@@ -141,7 +141,7 @@ fn default_name() -> PathBuf {
     PathBuf::from(format!("quorate-{}.backup", now.strftime("%Y%m%dT%H%M%SZ")))
 }
 
-/// Receives a backup under another name, and gives it its own once it is whole and on disk.
+/// Downloads a backup to a temporary name, and renames it once it is fsynced and verified.
 async fn save(
     path: PathBuf,
     key_file: Option<&Path>,
@@ -153,7 +153,7 @@ async fn save(
         .transpose()
         .map_err(|error| Failure::new(Exit::Config, "nothing was saved").because(error))?;
     let client = client_args.access.client()?;
-    // The newest of several keys may be of a rotation that failed, and missing from other copies of the file.
+    // Encrypt with the key that the cluster uses. The newest key may come from a failed rotation, and be missing from other copies of the file.
     if let Some(keychain) = keychain
         .as_ref()
         .filter(|it| it.current_fingerprint() != it.fingerprint())
@@ -169,7 +169,7 @@ async fn save(
     let (about, digest) = checked.map_err(|error| {
         Failure::new(Exit::Unreachable, "the node did not send the whole backup")
             .because(error)
-            .next("run the command again; another node is asked if that one is gone")
+            .next("run the command again; it uses another node if this node is down")
     })?;
     // A restore takes one key file, for both the file and the secrets in it.
     if keychain.is_some_and(|keychain| !about.key_file.is_empty() && !keychain.has(&about.key_file))
@@ -202,15 +202,15 @@ async fn save(
         );
     }
     fs::rename(&unfinished, &path).map_err(failed("rename"))?;
-    let mut told = shown(&about, &digest.to_string());
-    told["file"] = path.display().to_string().into();
-    told["bytes"] = bytes.into();
-    told["encrypted"] = key_file.is_some().into();
+    let mut summary = metadata_json(&about, &digest.to_string());
+    summary["file"] = path.display().to_string().into();
+    summary["bytes"] = bytes.into();
+    summary["encrypted"] = key_file.is_some().into();
     if let Some(copied) = copied {
         require_all_blobs(&path, &copied)?;
-        told["blobs"] = json!(copied);
+        summary["blobs"] = json!(copied);
     }
-    Ok(told)
+    Ok(summary)
 }
 
 /// Writes the download to a new file, encrypted if there is a keychain, and fsyncs the file. Returns its size in bytes.
@@ -250,7 +250,7 @@ async fn receive(
 }
 
 fn file_failure(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure + use<> {
-    let what = format!("{action} {}", path.display());
+    let what = format!("cannot {action} {}", path.display());
     move |error: io::Error| Failure::new(Exit::Failed, what).because(error)
 }
 
@@ -294,7 +294,7 @@ fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
 fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
     let failed = || format!("{} cannot be restored", path.display());
     let file = open(path, key_file).map_err(|error| {
-        Failure::new(Exit::NotFound, format!("open {}", path.display())).because(error)
+        Failure::new(Exit::NotFound, format!("cannot open {}", path.display())).because(error)
     })?;
     let read = read_backup(file);
     let (about, state, digest) =
@@ -306,8 +306,8 @@ fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
 }
 
 fn contents((about, state, digest): &quorate_server::disaster::Loaded) -> Value {
-    let mut told = shown(about, &digest.to_string());
-    told["contents"] = json!({
+    let mut summary = metadata_json(about, &digest.to_string());
+    summary["contents"] = json!({
         "clusters": state.clusters().count(),
         "containerInstances": state.instances().count(),
         "taskDefinitions": state.definitions().count(),
@@ -315,10 +315,10 @@ fn contents((about, state, digest): &quorate_server::disaster::Loaded) -> Value 
         "tasks": state.tasks().count(),
         "accessKeys": state.access_keys().count(),
     });
-    told
+    summary
 }
 
-/// Why a restore could not use this key file.
+/// Returns the reason why a restore could not use this key file, if there is one.
 fn key_file_mismatch(path: &Path, about: &About) -> Option<String> {
     match Keychain::load(path) {
         Ok(keychain) if about.key_file.is_empty() || keychain.has(&about.key_file) => None,
@@ -331,7 +331,8 @@ fn key_file_mismatch(path: &Path, about: &About) -> Option<String> {
     }
 }
 
-pub(super) fn shown(about: &About, digest: &str) -> Value {
+/// Returns a backup's metadata as the JSON that the backup commands print.
+pub(super) fn metadata_json(about: &About, digest: &str) -> Value {
     let at = i64::try_from(about.at_ms).ok();
     let at = at.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let members = about.members.iter();

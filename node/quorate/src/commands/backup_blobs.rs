@@ -1,4 +1,4 @@
-//! The blobs beside a backup: a directory that grows only by what is new.
+//! Copies the blobs (image layers and volume backups) that a backup refers to. Only blobs that the target directory lacks are copied.
 
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::backup_source::Source;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 
-/// Each at another node.
+/// Download attempts for each blob. Each attempt uses another node.
 const ATTEMPTS: usize = 3;
 
 #[derive(Default, Serialize)]
@@ -26,7 +26,7 @@ pub(super) struct Copied {
     copied: usize,
     copied_bytes: u64,
     pub(super) missing_images: Vec<String>,
-    /// The volumes, as `CLUSTER/NAME`.
+    /// The volumes whose backups lack blobs, as `CLUSTER/NAME`.
     pub(super) missing_volume_backups: Vec<String>,
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn save(
 ) -> Result<Copied, Failure> {
     let (_, state, _) = read_backup(backup).map_err(io::Error::other)?;
     std::fs::create_dir_all(&path).map_err(|error| {
-        Failure::new(Exit::Failed, format!("create {}", path.display())).because(error)
+        Failure::new(Exit::Failed, format!("cannot create {}", path.display())).because(error)
     })?;
     let (target, mut copied) = (Directory::new(Arc::new(Fs), path), Copied::default());
     target.remove_unfinished();

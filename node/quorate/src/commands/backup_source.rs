@@ -16,7 +16,7 @@ use super::off_site::BucketArgs;
 use super::volume::jobs::note;
 use crate::failure::{Exit, Failure};
 
-/// Backups that an error offers as alternatives.
+/// The most backups that an error message lists as alternatives.
 const OFFERED_MAX: usize = 5;
 
 /// The flags that apply only to an off-site backup.
@@ -24,7 +24,7 @@ const OFFERED_MAX: usize = 5;
 pub(crate) struct SourceArgs {
     #[command(flatten)]
     bucket: BucketArgs,
-    /// The name of an off-site backup, or its beginning, as `backup inspect URL` lists them [default: the newest]
+    /// Name or name prefix of the off-site backup to read. `quorate backup inspect URL` lists the names [default: the newest]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
 }

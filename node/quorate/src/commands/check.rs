@@ -1,4 +1,4 @@
-//! `quorate check`: what of a stack or a task definition works here. It needs no cluster.
+//! `quorate check`: reports which parts of a Terraform stack or a task definition work on Quorate. It needs no cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,12 +18,12 @@ const HOW: &str = "terraform plan -out plan && terraform show -json plan | quora
 #[derive(Args, Debug)]
 #[command(after_help = format!("Example:\n  {HOW}"))]
 pub(crate) struct CheckArgs {
-    /// `terraform show -json` of a plan or a state, a state file, or a task definition (`-`: standard input)
+    /// File to check: the output of `terraform show -json`, a Terraform state file, or a task definition. Use `-` for standard input
     file: PathBuf,
-    /// Skip the resources of this provider, such as `aws.amazon`, which stay in AWS (repeatable)
+    /// Skip the resources of this Terraform provider, such as `aws.amazon`, because they stay in AWS (repeatable)
     #[arg(long, value_name = "PROVIDER")]
     keep_in_aws: Vec<String>,
-    /// Form of the output
+    /// Output format
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
 }
@@ -55,7 +55,7 @@ fn reports(args: &CheckArgs) -> Result<Vec<Report>, String> {
 
 pub(crate) fn run(args: &CheckArgs) -> Result<(), Failure> {
     let mut reports = reports(args).map_err(|why| {
-        Failure::new(Exit::Usage, format!("check {}", args.file.display()))
+        Failure::new(Exit::Usage, format!("cannot check {}", args.file.display()))
             .because(why)
             .next(format!("for a stack: {HOW}"))
     })?;
@@ -79,7 +79,7 @@ pub(crate) fn run(args: &CheckArgs) -> Result<(), Failure> {
     }
 }
 
-fn word(verdict: Verdict) -> &'static str {
+fn verdict_label(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Skipped => "skipped",
         Verdict::Works => "works",
@@ -90,7 +90,8 @@ fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-/// The worst come last, where a terminal shows them. Resources with the same note share it.
+/// Renders the reports with the worst verdicts last, where they stay visible in a terminal. A note that several resources share
+/// is printed once.
 fn render(reports: &[Report]) -> String {
     let (mut lines, mut counts) = (Vec::new(), BTreeMap::<_, usize>::new());
     for alike in
@@ -98,13 +99,17 @@ fn render(reports: &[Report]) -> String {
     {
         *counts.entry(alike[0].verdict).or_default() += alike.len();
         for report in alike {
-            lines.push(format!("{:15}{}", word(report.verdict), report.address));
+            lines.push(format!(
+                "{:15}{}",
+                verdict_label(report.verdict),
+                report.address
+            ));
             lines.extend(report.arguments.iter().map(|it| {
                 format!(
                     "{:17}{}: {}. {}",
                     "",
                     it.argument,
-                    word(it.verdict),
+                    verdict_label(it.verdict),
                     it.note
                 )
             }));
@@ -116,7 +121,7 @@ fn render(reports: &[Report]) -> String {
         Vec::from_iter(
             counts
                 .into_iter()
-                .map(|(verdict, count)| format!("{}: {count}", word(verdict))),
+                .map(|(verdict, count)| format!("{}: {count}", verdict_label(verdict))),
         )
         .join(", "),
     );

@@ -10,19 +10,19 @@ use crate::failure::Failure;
 use crate::render::{row, show, show_text, table};
 use crate::response::{Typed, list_all};
 
-/// What can be done with clusters.
+/// The subcommands for clusters.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// List the clusters: instances, running and pending tasks
+    /// List the ECS clusters with their numbers of instances and tasks
     Ls,
-    /// Create a cluster; one of that name that exists is left as it is
+    /// Create an ECS cluster. If it already exists, nothing changes
     Create {
-        /// Up to 255 letters, digits, `-` and `_`
+        /// Name of the cluster: up to 255 letters, digits, `-` and `_`
         name: String,
     },
-    /// Delete a cluster without tasks and instances
+    /// Delete an ECS cluster. It must have no tasks and no instances
     Delete {
-        /// Name or ARN
+        /// Name or ARN of the cluster
         cluster: String,
     },
 }
@@ -76,7 +76,7 @@ pub(crate) async fn describe_all(
     Ok(json!({"clusters": clusters, "failures": []}).with_json()?)
 }
 
-/// Clusters as rows.
+/// Renders clusters as a table.
 pub(crate) fn clusters_table(clusters: &[WithJson<ecs::Cluster>]) -> String {
     let rows = clusters.iter().map(|it| {
         row![

@@ -1,5 +1,4 @@
-//! `quorate dev`: a whole cluster on this machine, for as long as it is wanted: nodes and agents as child processes, a
-//! sample to look at, and nothing left behind.
+//! `quorate dev`: runs a cluster on this machine, with nodes and agents as child processes and a sample application. It cleans up on exit.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,70 +18,62 @@ use crate::dev::runtime::{self, Chosen};
 use crate::dev::{cluster, defaults, sample};
 use crate::failure::{Exit, Failure};
 use crate::render::print;
-use crate::signals::Endings;
+use crate::signals::ShutdownSignals;
 
-/// An election takes about a second; a debug build on a busy machine some more.
+/// The startup timeout. An election takes about a second, and longer in a debug build on a busy machine.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Longer than one task may take to stop; all are asked at the same time.
+/// The timeout for stopping all tasks. They stop in parallel, so it only has to exceed one task's stop timeout.
 const TASKS_LIMIT: Duration = Duration::from_secs(45);
 
-/// How the cluster is to be.
+/// The arguments of `quorate dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = defaults::NODES, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// How many agents
+    /// Number of agents
     #[arg(long, value_name = "N", default_value_t = defaults::AGENTS, value_parser = clap::value_parser!(u16).range(0..=20))]
     agents: u16,
-    /// What runs containers: docker, process, or auto (Docker where an engine answers and can run the sample)
+    /// Container runtime: docker, process or auto. auto chooses Docker if Docker answers and can run the sample application
     #[arg(long, default_value = "auto")]
     runtime: RuntimeChoice,
-    /// First port; a node takes three, and the next node's begin ten higher
+    /// API port of the first node. Each node uses three consecutive ports, and the next node's ports start 10 higher
     #[arg(long, value_name = "PORT", default_value_t = defaults::BASE_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
-    /// Directory of data and logs, kept at the end [default: a temporary one, removed]
+    /// Directory for data and logs, which is kept on exit [default: a temporary directory that is removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// A service's task without a health check counts as healthy after running this long [default: 40s]
+    /// How long a service's task without a health check must run to count as healthy [default: 40s]
     #[arg(long, value_name = "SPAN")]
     healthy_after: Option<quorate_server::config::Span>,
-    /// Addresses, security groups and DNS for tasks. As root with Docker, auto adds links and firewall rules to this machine until the end
+    /// Whether tasks get addresses, security groups and DNS. As root with Docker, auto adds network links and firewall rules to
+    /// this machine, and removes them on exit
     #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = ["auto", "required", "off"])]
     task_network: String,
-    /// Do not run the sample
+    /// Do not run the sample application
     #[arg(long)]
     empty: bool,
 }
 
 /// Runs the cluster until a shutdown signal, and stops it in order.
 pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
-    let mut endings = Endings::new()
-        .map_err(|error| Failure::new(Exit::Failed, "watch for signals").because(error))?;
-    let home = Home::open(args.data_dir.as_deref())?;
-    let program = std::env::current_exe()
-        .map_err(|error| Failure::new(Exit::Failed, "find this executable").because(error))?;
+    let mut signals = ShutdownSignals::new()
+        .map_err(|error| Failure::new(Exit::Failed, "cannot watch for signals").because(error))?;
+    let home = DataDirectory::open(args.data_dir.as_deref())?;
+    let program = std::env::current_exe().map_err(|error| {
+        Failure::new(Exit::Failed, "cannot find this executable").because(error)
+    })?;
     let layout_with =
         |runtime| Layout::new(&home.path, args.base_port, args.nodes, args.agents, runtime);
-    // Before the runtime is chosen, which may build the sample's image.
+    // Check the ports first, because choosing the runtime may build the sample's image.
     layout_with("process")?.check_ports()?;
     let chosen = runtime::choose(args.runtime, &program, !args.empty).await?;
     let mut layout = layout_with(chosen.name())?;
-    if let Some(span) = args.healthy_after {
-        for node in &mut layout.nodes {
-            node.member
-                .arguments
-                .push(format!("--healthy-after={span}"));
-        }
-    }
-    for agent in &mut layout.agents {
-        agent
-            .arguments
-            .push(format!("--task-network={}", args.task_network));
-    }
-    Keychain::load_or_make(&home.path.join(KEY_FILE))
-        .map_err(|error| Failure::new(Exit::DataDir, "make the nodes' key file").because(error))?;
+    forward_flags(&args, &mut layout);
+    Keychain::load_or_make(&home.path.join(KEY_FILE)).map_err(|error| {
+        Failure::new(Exit::DataDir, "cannot create the key file").because(error)
+    })?;
     let client = cluster::client(&layout)?;
 
     print(&format!(
@@ -96,8 +87,8 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     );
     let token = tokio::select! {
         token = timeout(READY_LIMIT, cluster::agent_token(&client, &layout)) => token.map_err(|_| not_ready(&home.described())).flatten().map(Some),
-        failure = nodes.given_up() => Err(failure),
-        () = endings.next() => Ok(None),
+        failure = nodes.wait_for_failure() => Err(failure),
+        () = signals.next() => Ok(None),
     };
     let Ok(Some(token)) = token else {
         nodes.end().await;
@@ -109,7 +100,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
             .push(("QUORATE_AGENT_JOIN".to_owned(), token.clone()));
     }
     let mut agents = Group::start(&program, layout.agents.iter().cloned());
-    let scene = RunningCluster {
+    let running = RunningCluster {
         args: &args,
         layout: &layout,
         client: &client,
@@ -120,14 +111,30 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
         program: called_as(&program),
     };
     let result = tokio::select! {
-        failure = scene.play() => Err(failure),
-        failure = nodes.given_up() => Err(failure),
-        failure = agents.given_up() => Err(failure),
-        () = endings.next() => Ok(()),
+        failure = running.serve() => Err(failure),
+        failure = nodes.wait_for_failure() => Err(failure),
+        failure = agents.wait_for_failure() => Err(failure),
+        () = signals.next() => Ok(()),
     };
-    let ended = end(&client, &layout, &chosen, nodes, agents, &mut endings).await;
+    let ended = end(&client, &layout, &chosen, nodes, agents, &mut signals).await;
     home.close(result.is_ok())?;
     result.and(ended)
+}
+
+/// Passes `--healthy-after` on to the nodes, and `--task-network` to the agents.
+fn forward_flags(args: &DevArgs, layout: &mut Layout) {
+    if let Some(span) = args.healthy_after {
+        for node in &mut layout.nodes {
+            node.member
+                .arguments
+                .push(format!("--healthy-after={span}"));
+        }
+    }
+    for agent in &mut layout.agents {
+        agent
+            .arguments
+            .push(format!("--task-network={}", args.task_network));
+    }
 }
 
 fn not_ready(data: &str) -> Failure {
@@ -151,8 +158,8 @@ struct RunningCluster<'a> {
 }
 
 impl RunningCluster<'_> {
-    /// Waits for the cluster, tells of it, runs the sample. Comes back only with a failure.
-    async fn play(&self) -> Failure {
+    /// Waits until the cluster is ready, prints its addresses, and runs the sample. Returns only on failure.
+    async fn serve(&self) -> Failure {
         match self.present().await {
             Ok(()) => std::future::pending().await,
             Err(failure) => failure,
@@ -185,7 +192,7 @@ impl RunningCluster<'_> {
         print("\nCtrl-C ends everything.\n")
     }
 
-    /// Runs the sample, and says how it went. A cluster without it is still a cluster.
+    /// Runs the sample and returns the text to print. A failure of the sample is not fatal.
     async fn sample(&self) -> String {
         match sample::run(self.client).await {
             Ok(tasks) => {
@@ -217,19 +224,19 @@ impl RunningCluster<'_> {
     }
 }
 
-/// Tasks, then agents and what they left, then nodes. Another signal ends the wait for the tasks, not the order.
+/// Stops the tasks, then the agents and their containers, then the nodes. A second signal only skips the wait for the tasks.
 async fn end(
     client: &Client,
     layout: &Layout,
     chosen: &Chosen,
     mut nodes: Group,
     mut agents: Group,
-    endings: &mut Endings,
+    signals: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     print("\nending: tasks, ")?;
     let stopped = tokio::select! {
         stopped = timeout(TASKS_LIMIT, cluster::stop_tasks(client)) => matches!(stopped, Ok(Ok(_))),
-        () = endings.next() => false,
+        () = signals.next() => false,
     };
     print(if stopped {
         "agents, "
@@ -243,15 +250,15 @@ async fn end(
     cleared
 }
 
-/// The directory of data and logs, of this `dev` alone.
-struct Home {
+/// The directory for data and logs, locked against a second `quorate dev`.
+struct DataDirectory {
     path: PathBuf,
     temporary: Option<TempDir>,
-    /// Held until the end; the kernel lets go of it if we are killed.
+    /// The lock is held until exit. The kernel releases it if the process is killed.
     _lock: File,
 }
 
-impl Home {
+impl DataDirectory {
     fn open(given: Option<&Path>) -> Result<Self, Failure> {
         let failed = |what: String| {
             move |error: std::io::Error| {
@@ -266,7 +273,7 @@ impl Home {
                 tempfile::Builder::new()
                     .prefix("quorate-dev-")
                     .tempdir()
-                    .map_err(failed("make a temporary directory".to_owned()))?,
+                    .map_err(failed("cannot create a temporary directory".to_owned()))?,
             ),
         };
         let path = temporary
@@ -276,18 +283,19 @@ impl Home {
             .expect("one of the two is there")
             .to_owned();
         let shown = path.display();
-        std::fs::create_dir_all(&path).map_err(failed(format!("make the directory {shown}")))?;
+        std::fs::create_dir_all(&path)
+            .map_err(failed(format!("cannot create the directory {shown}")))?;
         // Absolute, because containers are started in directories of their own.
         let path = std::fs::canonicalize(&path)
-            .map_err(failed(format!("resolve the directory {shown}")))?;
-        let lock =
-            File::create(path.join("dev.lock")).map_err(failed(format!("write to {shown}")))?;
+            .map_err(failed(format!("cannot resolve the directory {shown}")))?;
+        let lock = File::create(path.join("dev.lock"))
+            .map_err(failed(format!("cannot write to {shown}")))?;
         lock.try_lock().map_err(|_| {
             Failure::new(
                 Exit::DataDir,
                 format!("another `quorate dev` uses {}", path.display()),
             )
-            .next("end it, or choose another --data-dir")
+            .next("stop the other `quorate dev`, or choose another --data-dir")
         })?;
         Ok(Self {
             path,
@@ -297,20 +305,20 @@ impl Home {
     }
 
     fn described(&self) -> String {
-        let fate = if self.temporary.is_some() {
+        let retention = if self.temporary.is_some() {
             "removed at the end"
         } else {
             "kept"
         };
-        format!("{} ({fate})", self.path.display())
+        format!("{} ({retention})", self.path.display())
     }
 
     /// Removes a temporary directory, unless its logs are still wanted to see what went wrong.
-    fn close(self, all_is_well: bool) -> Result<(), Failure> {
+    fn close(self, has_succeeded: bool) -> Result<(), Failure> {
         match self.temporary {
-            Some(directory) if all_is_well => directory
-                .close()
-                .map_err(|error| Failure::new(Exit::Failed, "remove the data").because(error)),
+            Some(directory) if has_succeeded => directory.close().map_err(|error| {
+                Failure::new(Exit::Failed, "cannot remove the data").because(error)
+            }),
             Some(directory) => print(&format!(
                 "data and logs are kept in {}\n",
                 directory.keep().display()
@@ -325,7 +333,7 @@ fn counted(count: u16, noun: &str) -> String {
     format!("{count} {noun}{plural}")
 }
 
-/// How the user can call this executable: by its name if that leads here, else by its path, relative if that is shorter.
+/// The command to show in hints: `quorate` if PATH finds this executable, or else its path, relative to the working directory if possible.
 fn called_as(program: &Path) -> String {
     let directories = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&directories)

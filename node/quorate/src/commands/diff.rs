@@ -1,4 +1,4 @@
-//! `quorate diff`: what is different between two moments, and whose calls made it so.
+//! `quorate diff`: shows what changed between two points in time, and which API calls caused each change.
 
 use clap::Args;
 use quorate_responses::admin;
@@ -8,18 +8,18 @@ use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{row, short, show, table};
 
-/// The members that a table shows of one difference; JSON has all.
+/// The most changed members that a table row shows. JSON output has all of them.
 const MEMBERS_SHOWN: usize = 3;
 
 #[derive(Args, Debug)]
 pub(crate) struct DiffArgs {
-    /// The earlier moment: an index of the log, a time (2026-11-22T18:30:00Z), or how long ago (10m)
+    /// Start of the comparison: a time (2026-11-22T18:30:00Z), an age (10m), or a Raft log index
     #[arg(long, value_name = "TIME|INDEX")]
     from: String,
-    /// The later one [default: now]
+    /// End of the comparison, in the same formats as --from [default: now]
     #[arg(long, value_name = "TIME|INDEX")]
     to: Option<String>,
-    /// In this cluster only, by name or ARN
+    /// Show only changes in the cluster with this name or ARN
     #[arg(long)]
     cluster: Option<String>,
 }
@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &DiffArgs, client_args: &ClientArgs) -> Result<(),
     show(client_args.output, &answer, differences)
 }
 
-/// One row for each object. It shows the first cause of a created object; of any other, the newest API call, or else the newest cause.
+/// Renders a row for each object. A created object shows its first cause. Other objects show the newest API call, or else the newest cause.
 fn differences(answer: &admin::Changes) -> String {
     let row = |one: &admin::Change| {
         let causes = &one.causes;

@@ -8,22 +8,22 @@ use crate::dev::defaults;
 use crate::failure::Failure;
 use crate::render::print;
 
-/// For which shell, and which node.
+/// The arguments of `quorate env`.
 #[derive(Args, Debug)]
 pub(crate) struct EnvArgs {
-    /// Form of the output; auto looks at SHELL
+    /// Syntax of the output. auto chooses by the SHELL variable
     #[arg(long, value_enum, default_value_t)]
     shell: Shell,
     /// Print a provider block for Terraform and OpenTofu instead. Without --endpoint, it is for `quorate dev`
     #[arg(long, conflicts_with = "shell")]
     terraform: bool,
-    /// Which node of `quorate dev` to point at
+    /// Number of the `quorate dev` node to use as the endpoint
     #[arg(long, value_name = "K", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=99))]
     node: u16,
     /// The --base-port that `quorate dev` was given
     #[arg(long, value_name = "PORT", default_value_t = defaults::BASE_PORT)]
     base_port: u16,
-    /// API address to point at instead
+    /// API address to use instead of a `quorate dev` node
     #[arg(long, value_name = "URL", conflicts_with_all = ["node", "base_port"])]
     endpoint: Option<String>,
 }
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
     print(&rendered(shell, &variables))
 }
 
-/// Only the keys of `quorate dev` are known here. Those of another cluster come from the environment.
+/// Renders the Terraform provider block. It includes keys only for `quorate dev`; other clusters' keys come from the environment.
 fn provider_block(endpoint: &str, is_dev: bool) -> String {
     let keys = [
         ("access_key", defaults::ACCESS_KEY_ID),
@@ -104,7 +104,7 @@ fn provider_block(endpoint: &str, is_dev: bool) -> String {
     )
 }
 
-/// Only names of services we answer: the bare `AWS_ENDPOINT_URL` would send the user's S3 calls here as well.
+/// Sets an endpoint for each service that Quorate implements. The general `AWS_ENDPOINT_URL` would also redirect the user's S3 calls.
 fn variables(endpoint: &str) -> Vec<(String, String)> {
     let endpoints =
         ENDPOINT_NAMES.map(|(name, _)| (format!("AWS_ENDPOINT_URL_{name}"), endpoint.to_owned()));

@@ -1,4 +1,4 @@
-//! `quorate events`: what happened, and with --watch what happens; a line an event.
+//! `quorate events`: prints past events, or follows new events with `--watch`. Each event is one line.
 
 use serde::Deserialize;
 use std::io::{ErrorKind, Write};
@@ -14,16 +14,16 @@ use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct EventsArgs {
-    /// Go on with what happens, at another node if one dies, until interrupted
+    /// Keep printing new events until interrupted. Switches to another node if a node fails
     #[arg(long)]
     watch: bool,
-    /// Begin behind this point: a "point" of --output json [default: all that is kept; with --watch what comes next]
+    /// Start after this cursor, which is the "point" field of --output json [default: all retained events; with --watch, only new events]
     #[arg(long, value_name = "INDEX.PLACE")]
     after: Option<String>,
-    /// Of this cluster only, by name or ARN
+    /// Show only events of the cluster with this name or ARN
     #[arg(long)]
     cluster: Option<String>,
-    /// Of this type only
+    /// Show only events of this type
     #[arg(long = "type", value_enum, value_name = "TYPE")]
     kind: Option<Kind>,
 }
@@ -32,9 +32,9 @@ pub(crate) struct EventsArgs {
 enum Kind {
     /// Tasks: status, health, protection
     Task,
-    /// Container instances, and what is free on them
+    /// Container instances and their free resources
     Instance,
-    /// What services say
+    /// Service events, such as placement failures
     Service,
     /// Deployments of services
     Deployment,
@@ -43,7 +43,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// Its name in the stream and in the flag.
+    /// The type's name, both in the event stream and in `--type`.
     fn name(self) -> String {
         let value = self.to_possible_value().expect("no type is hidden");
         value.get_name().to_owned()
@@ -59,14 +59,14 @@ pub(crate) async fn run(args: &EventsArgs, client_args: &ClientArgs) -> Result<(
         follows: args.watch,
     });
     loop {
-        let told = match events.next().await {
-            Ok(Some(told)) => told,
+        let received = match events.next().await {
+            Ok(Some(received)) => received,
             Ok(None) => return Ok(()),
-            Err(error) => return Err(lost(error, &events)),
+            Err(error) => return Err(stream_failure(error, &events)),
         };
         let line = match client_args.output {
-            Format::Table => line(&told.kind, &told.event.typed()?),
-            Format::Json => json_line(told),
+            Format::Table => line(&received.kind, &received.event.typed()?),
+            Format::Json => json_line(received),
         };
         if !write(&line)? {
             return Ok(());
@@ -74,8 +74,8 @@ pub(crate) async fn run(args: &EventsArgs, client_args: &ClientArgs) -> Result<(
     }
 }
 
-/// The reader must learn what was missed, or where to resume.
-fn lost(error: ClientError, events: &Events) -> Failure {
+/// Converts a stream error into a failure that tells the user whether events were missed, or where to resume.
+fn stream_failure(error: ClientError, events: &Events) -> Failure {
     let is_gone = error.code() == Some("EventsGoneException");
     let is_passing = error.is_passing();
     let failure = Failure::from(error);
@@ -104,14 +104,14 @@ fn write(line: &str) -> Result<bool, Failure> {
     }
 }
 
-/// The event, and the point behind it.
-fn json_line(told: ToldEvent) -> String {
-    let mut event = told.event;
-    event["point"] = told.point.into();
+/// Renders the event as JSON, with the cursor for resuming after it.
+fn json_line(received: ToldEvent) -> String {
+    let mut event = received.event;
+    event["point"] = received.point.into();
     event.to_string()
 }
 
-/// An event as EventBridge has it.
+/// An event in EventBridge's format.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Event {
@@ -141,7 +141,7 @@ struct Detail {
     reason: String,
 }
 
-/// When, what kind, which, and what is so now.
+/// Renders an event's time, type, resource and new state.
 fn line(kind: &str, event: &Event) -> String {
     let detail = &event.detail;
     let at = detail
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
     use crate::response::example;
 
-    fn told(kind: &str, resource: &str, detail: Value) -> ToldEvent {
+    fn received(kind: &str, resource: &str, detail: Value) -> ToldEvent {
         ToldEvent {
             point: "17.2".to_owned(),
             kind: kind.to_owned(),
@@ -230,9 +230,9 @@ mod tests {
 
     #[test]
     fn an_event_is_a_line() {
-        let line = |told: &ToldEvent| line(&told.kind, &example(told.event.clone()));
+        let line = |received: &ToldEvent| line(&received.kind, &example(received.event.clone()));
         let at = "2026-11-22T12:00:00.250Z";
-        let stopped = told(
+        let stopped = received(
             "task",
             "task/default/0123",
             json!({
@@ -244,7 +244,7 @@ mod tests {
             line(&stopped),
             "2026-11-22T12:00:00.250Z  task        default/0123  v4 RUNNING, desired STOPPED, HEALTHY, service:web, on ab, as asked"
         );
-        let instance = told(
+        let instance = received(
             "instance",
             "container-instance/default/ab",
             json!({
@@ -256,7 +256,7 @@ mod tests {
             line(&instance),
             "2026-11-22T12:00:00.250Z  instance    default/ab  v9 ACTIVE, agent disconnected, left: CPU 900, memory 800"
         );
-        let steady = told(
+        let steady = received(
             "service",
             "service/default/web",
             json!({"eventName": "SERVICE_STEADY_STATE", "reason": "(service web) has reached a steady state.", "createdAt": at}),
@@ -265,7 +265,7 @@ mod tests {
             line(&steady),
             "2026-11-22T12:00:00.250Z  service     default/web  SERVICE_STEADY_STATE: (service web) has reached a steady state."
         );
-        let done = told(
+        let done = received(
             "deployment",
             "service/default/web",
             json!({"eventName": "SERVICE_DEPLOYMENT_COMPLETED", "deploymentId": "ecs-svc/1", "reason": "", "updatedAt": at}),

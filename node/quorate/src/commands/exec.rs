@@ -28,13 +28,13 @@ const BROKEN_PIPE: i32 = 141;
 pub(crate) struct ExecArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// Give the command a terminal. The default if standard input and output are terminals
+    /// Allocate a terminal. This is the default if standard input and output are terminals
     #[arg(long, short)]
     tty: bool,
-    /// Give the command no terminal
+    /// Do not allocate a terminal
     #[arg(long, short = 'T', conflicts_with = "tty")]
     no_tty: bool,
-    /// Standard input is always passed on; this makes `-it` work
+    /// Accepted so that `-it` works as in Docker. Standard input is always forwarded
     #[arg(long = "interactive", short = 'i')]
     _interactive: bool,
     /// The command and its arguments, after `--`
@@ -46,7 +46,7 @@ pub(crate) struct ExecArgs {
 struct RawMode(Termios);
 
 impl RawMode {
-    /// `None` if standard input is no terminal.
+    /// Switches the terminal to raw mode. Returns `None` if standard input is not a terminal.
     fn enter() -> Option<Self> {
         let original = tcgetattr(io::stdin()).ok()?;
         let mut raw = original.clone();
@@ -92,11 +92,11 @@ pub(crate) async fn run(args: &ExecArgs, client: &Client) -> Result<(), Failure>
     let session = async {
         tokio::select! {
             code = copy_output(output) => code.map_err(failed),
-            // If the command has ended, its output says how.
+            // Input errors are ignored: if the command has ended, the output stream delivers its exit code.
             never = async { drop(copy_input(input, has_terminal).await); std::future::pending().await } => never,
         }
     };
-    // Signals are caught only to restore the terminal. Otherwise they must end a blocked write too.
+    // Signals are caught only if the terminal must be restored. Otherwise they keep their default action, which also ends a blocked write.
     let code = if has_terminal {
         unless_interrupted(session).await
     } else {

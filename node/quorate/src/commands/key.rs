@@ -1,4 +1,4 @@
-//! `quorate key`: the access keys of the deployment, which every node knows.
+//! `quorate key`: manages the access keys that are stored in the cluster and accepted by every node.
 
 use clap::Subcommand;
 use quorate_responses::admin;
@@ -8,53 +8,54 @@ use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{row, show, table, time};
 
-/// What can be done with access keys.
+/// The subcommands for access keys.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Make a key and print its secret, once. A new user is an administrator unless a flag limits it; a user can have two keys
+    /// Create an access key and print its secret, which is shown only once. A new user is an administrator unless a flag limits
+    /// the user. A user can have two keys
     Create {
-        /// 1 to 64 letters, digits and characters of +=,.@_-
+        /// Name of the user: 1 to 64 letters, digits and the characters +=,.@_-
         user: String,
-        /// It can look at clusters, and cannot change anything or read secrets
+        /// Limit the user to viewing clusters. The user cannot change anything or read secrets
         #[arg(long, conflicts_with = "deployer")]
         read_only: bool,
-        /// It can also register task definitions and run services and tasks, without access to their hosts
+        /// Limit the user to viewing clusters, registering task definitions, and running services and tasks that have no access to their hosts
         #[arg(long)]
         deployer: bool,
-        /// It can act in this cluster only; alone, it can do everything there
+        /// Limit the user to this cluster. Without --read-only or --deployer, the user can do everything in that cluster
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
     },
     /// List the keys: status, user, when and by whom they were made, last use and expiry
     Ls {
-        /// Of this user only
+        /// List only the keys of this user
         #[arg(long)]
         user: Option<String>,
     },
-    /// Let a key sign no more; it can be enabled again
+    /// Disable a key. It can be enabled again later
     Disable {
-        /// AKIA...
+        /// Id of the access key, which starts with AKIA
         key: String,
     },
-    /// Let a key sign again
+    /// Enable a disabled key
     Enable {
-        /// AKIA...
+        /// Id of the access key, which starts with AKIA
         key: String,
     },
-    /// Let a key stop working after a time, for good
+    /// Set or remove the time at which a key permanently expires
     Expire {
-        /// AKIA...
+        /// Id of the access key, which starts with AKIA
         key: String,
-        /// From now, such as 12h or 90d
+        /// Time from now until the key expires, such as 12h or 90d
         #[arg(long = "in", value_name = "SPAN", value_parser = seconds, required_unless_present = "never")]
         ttl_s: Option<u64>,
         /// Remove the expiry
         #[arg(long, conflicts_with = "ttl_s")]
         never: bool,
     },
-    /// Delete a key for good
+    /// Delete a key permanently
     Delete {
-        /// AKIA...
+        /// Id of the access key, which starts with AKIA
         key: String,
     },
 }
@@ -135,7 +136,7 @@ fn variables(made: &admin::OneAccessKey) -> String {
     )
 }
 
-/// Keys as rows.
+/// Renders keys as a table.
 fn keys_table(keys: &[admin::AccessKey]) -> String {
     let rows = keys.iter().map(|it| {
         row![

@@ -1,4 +1,5 @@
-//! `quorate login`: a browser signs in at a node, and brings a code back to a port on loopback.
+//! `quorate login`: the user signs in with a browser, which is then redirected to a loopback port with a code. This command
+//! exchanges the code for credentials.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _, Write as _};
@@ -23,25 +24,25 @@ use crate::failure::{Exit, Failure};
 use crate::render::{Format, show_text, time};
 use crate::saved_login::is_current;
 
-/// As long as the node remembers the attempt.
+/// The sign-in timeout, which equals the time for which the node remembers the attempt.
 const WAIT: Duration = Duration::from_mins(10);
-/// Of the browser's request.
+/// The size limit for the head of the browser's request.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
-/// Browsers open connections that they never use.
+/// The read timeout, needed because browsers open connections that they never use.
 const HEAD_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
 pub(crate) struct LoginArgs {
-    /// The provider's URL, if there are several
+    /// URL of the identity provider, if the cluster has several
     #[arg(long, value_name = "URL")]
     provider: Option<String>,
-    /// The role, if you have several [default: the first]
+    /// Role to sign in as, if you have several [default: your first role]
     #[arg(long, value_name = "NAME")]
     role: Option<String>,
     /// Print the credentials for AWS tools, signing in only if needed: eval "$(quorate login --export)"
     #[arg(long)]
     export: bool,
-    /// Only print the address to open
+    /// Print the sign-in URL without opening a browser
     #[arg(long)]
     no_browser: bool,
 }
@@ -154,7 +155,7 @@ async fn sign_in(args: &LoginArgs, client: &Client) -> Result<Login, Failure> {
             ("role", role)
         ])
     );
-    // A mistake then shows here, and not only in the browser.
+    // Try the URL first, so that an error appears in the terminal and not only in the browser.
     send(client, http::Request::get(&path), String::new(), 303).await?;
     let url = format!("{}{path}", client.endpoint());
     writeln!(
@@ -182,7 +183,7 @@ async fn sign_in(args: &LoginArgs, client: &Client) -> Result<Login, Failure> {
     Ok(serde_json::from_slice(&body).map_err(io::Error::other)?)
 }
 
-/// From the browser or the terminal. The threads end with the process.
+/// Waits for the code, from the browser's redirect or from a URL pasted into the terminal. The threads end with the process.
 async fn receive_code(listener: TcpListener, state: &str) -> Result<String, Failure> {
     let (sender, mut lines) = mpsc::channel(1);
     let pasted = sender.clone();

@@ -30,13 +30,13 @@ pub(crate) struct LogsArgs {
     /// Keep printing new lines, also those of tasks that start later
     #[arg(long, short)]
     follow: bool,
-    /// Only lines since then: a span such as 10m or 2d, or a time in RFC 3339
+    /// Show only lines since this time. Give an age such as 10m or 2d, or an RFC 3339 time
     #[arg(long, value_name = "WHEN", value_parser = since)]
     since: Option<i64>,
     /// Begin with only the newest N lines
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     tail: Option<u32>,
-    /// Only lines that match this regular expression; (?i) ignores case
+    /// Show only lines that match this regular expression. Start it with (?i) to ignore case
     #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
     grep: Option<String>,
     /// Put the time before each line
@@ -44,7 +44,7 @@ pub(crate) struct LogsArgs {
     timestamps: bool,
 }
 
-/// Unix milliseconds.
+/// Parses an age or an RFC 3339 time into Unix milliseconds.
 pub(super) fn since(text: &str) -> Result<i64, String> {
     let ago = || Timestamp::now().checked_sub(parse_span(text)?.abs()).ok();
     text.parse()
@@ -75,7 +75,7 @@ impl<'a> LogReader<'a> {
         }
     }
 
-    /// Prints each warning once. After the first response it outlasts an election or a node's death.
+    /// Reads the next page, and prints each warning once. After the first response, it retries through an election or a node failure.
     pub(crate) async fn next(&mut self) -> Result<admin::LogPage, Failure> {
         let deadline = Instant::now() + OUTAGE_LIMIT;
         let page: admin::LogPage = loop {
@@ -107,7 +107,7 @@ pub(crate) fn warn(text: &str) {
     let _ = writeln!(io::stderr(), "quorate: {}", escape::value(text));
 }
 
-/// What stands before each line.
+/// Selects the fields that are printed before each log line.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Prefix {
     pub(crate) time: bool,
@@ -116,7 +116,7 @@ pub(crate) struct Prefix {
 }
 
 impl Prefix {
-    /// In JSON, an object on one line.
+    /// Renders an event as text, or as one line of JSON.
     pub(crate) fn render_as(self, format: Format, event: &admin::LogEvent) -> String {
         if format == Format::Json {
             escape::lines(&format!("{}\n", json!(event)))
@@ -236,11 +236,13 @@ async fn containers_of(
         .as_ref()
         .filter(|name| !names.contains(name))
     {
-        Some(name) => Err(Failure::new(
-            Exit::NotFound,
-            format!("the task has no container {name}"),
-        )
-        .next(format!("it has: {}", names.join(", ")))),
+        Some(name) => {
+            Err(
+                Failure::new(Exit::NotFound, format!("the task has no container {name}")).next(
+                    format!("choose one of its containers: {}", names.join(", ")),
+                ),
+            )
+        }
         None => Ok(Some(names.len())),
     }
 }

@@ -62,16 +62,14 @@ use crate::render::Format;
 pub(crate) struct ClientArgs {
     #[command(flatten)]
     pub(crate) access: Access,
-    /// Form of the output
+    /// Output format
     #[arg(long, short, global = true, value_enum, default_value_t)]
     pub(crate) output: Format,
 }
 
 /// Parses `NAME=VALUE`. The value may contain `=`.
 fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("it is not of the form NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 

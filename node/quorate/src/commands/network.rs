@@ -14,18 +14,18 @@ use crate::failure::{Exit, Failure};
 use crate::render::{row, show, show_text, table};
 use crate::response::Typed;
 
-/// Probes that get no answer take 15 seconds and the start of a container, and their result waits for a heartbeat.
+/// The timeout of a check. It covers a container's start, 15 seconds for unanswered probes, and the heartbeat that carries the result.
 const CHECK_LIMIT: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(250);
 
-/// What can be done with the task network.
+/// The subcommands for the task network.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
     /// Start probe containers on every instance, and report blocked hops, MTU problems and security groups that are not enforced. Exits with 1 on a problem
     Check,
     /// List the running tasks with the addresses and ports at which they can be reached
     Endpoints {
-        /// Only the tasks of this service
+        /// List only the tasks of this service
         service: Option<String>,
         /// Name or ARN of the cluster
         #[arg(long, default_value = "default")]
@@ -62,7 +62,7 @@ pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Re
     }
 }
 
-/// The network once every connected instance has reported, and the round of the check.
+/// Starts a check, and waits until every connected instance has reported. Returns the network and the check's round number.
 async fn check(client: &Client) -> Result<(WithJson<admin::Network>, u64), Failure> {
     let admin::NetworkCheck { round } = client
         .call_quorate("StartNetworkCheck", json!({}))

@@ -14,42 +14,43 @@ use crate::failure::{Exit, Failure};
 use crate::render::{row, show, show_text, table, time};
 use crate::response::Typed;
 
-/// How long a change may take: an election and a hand-over fit in.
+/// The timeout of a membership change. It allows for an election and a leadership transfer.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two looks at it.
+/// The interval between polls.
 const POLL_EVERY: Duration = Duration::from_millis(300);
 
-/// What can be done with nodes.
+/// The subcommands for nodes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// List the nodes: role, term, log, lag behind the leader, disk, version, since when they run
+    /// List the nodes with their Raft role, log position, lag, disk use, health and version
     Ls,
-    /// Invite a new node: prints the line to run on its machine. It votes when it has caught up and the number of voters stays odd
+    /// Invite a new node, and print the command to run on its machine. The node becomes a voter once it has caught up, provided
+    /// that the number of voters stays odd
     Join,
-    /// Invite a new node that takes the place of another one, which leaves as soon as the new one has caught up
+    /// Invite a new node to replace an existing node. The old node is removed as soon as the new node has caught up
     Replace {
-        /// The node that leaves; it may be dead
+        /// Id of the node to replace. The node may be down
         node: u64,
     },
-    /// Let a node vote that only learns
+    /// Promote a learner (a node that replicates the log without voting) to a voter
     Promote {
-        /// Its id
+        /// Id of the node to promote
         node: u64,
-        /// Also where that makes the number of voters even
+        /// Promote the node even if the number of voters becomes even
         #[arg(long)]
         force: bool,
     },
-    /// Remove a node for good; it stops by itself, and its id is not given again
+    /// Remove a node permanently. The node shuts down, and its id is never reused
     Remove {
-        /// Its id
+        /// Id of the node to remove
         node: u64,
-        /// Also where that makes the number of voters even, or leaves too few that answer
+        /// Remove the node even if the number of voters becomes even, or too few reachable voters remain
         #[arg(long)]
         force: bool,
     },
-    /// Have another node lead
+    /// Transfer the leadership to another node
     Transfer {
-        /// Its id [default: the voter that is furthest]
+        /// Id of the new leader [default: the follower with the most up-to-date log]
         node: Option<u64>,
     },
 }
@@ -65,7 +66,7 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
         NodeCommand::Promote { node, force } => {
             let input = json!({ "nodeId": node, "force": force });
             client.call_quorate("PromoteNode", input).await?;
-            // One that does not answer may vote all the same.
+            // An unreachable node reports no role, but can still be a voter.
             let votes = |all: &admin::NodeList| {
                 let found = of(all, node);
                 found.is_some_and(|one| one.votes && !one.has_role("LEARNER"))
@@ -87,7 +88,7 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
         NodeCommand::Transfer { node } => {
             let next = match node {
                 Some(node) => node,
-                None => furthest(&nodes(&client).await?.value)?,
+                None => most_current_follower(&nodes(&client).await?.value)?,
             };
             let input = json!({ "nodeId": next });
             client.call_quorate("TransferLeader", input).await?;
@@ -98,7 +99,7 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
     }
 }
 
-/// The nodes as the first endpoint sees them that knows a leader, or else as the first that answers. A node that is cut off sees none.
+/// Lists the nodes from the first endpoint that knows a leader, or else from the first that answers. A partitioned node knows no leader.
 pub(super) async fn nodes(client: &Client) -> Result<WithJson<admin::NodeList>, Failure> {
     let list = async || {
         client
@@ -146,26 +147,26 @@ fn invitation(invited: &admin::NodeInvitation) -> String {
     )
 }
 
-/// Waits until the nodes are as they should be, and says so.
+/// Polls until the node list satisfies the condition, and then prints `what`.
 async fn until(
     client: &Client,
     client_args: &ClientArgs,
-    is_so: impl Fn(&admin::NodeList) -> bool,
+    is_done: impl Fn(&admin::NodeList) -> bool,
     what: String,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        // The node that is asked may be the one that leaves.
+        // Errors are ignored, because the node that is called may be the node that is being removed.
         let seen = nodes(client).await.ok();
-        if let Some(all) = seen.filter(|all| is_so(all)) {
+        if let Some(all) = seen.filter(|all| is_done(all)) {
             return show_text(client_args.output, &all, &format!("{what}\n"));
         }
         if Instant::now() > deadline {
             return Err(Failure::new(
                 Exit::WaitTimedOut,
-                format!("it was accepted, and not in time: {what}"),
+                format!("the change was accepted, but the command timed out waiting until {what}"),
             )
-            .next("`quorate node ls` shows which nodes answer; the change is made as soon as enough do"));
+            .next("`quorate node ls` shows which nodes are reachable. The change completes as soon as enough nodes are reachable"));
         }
         sleep(POLL_EVERY).await;
     }
@@ -176,24 +177,24 @@ fn of(all: &admin::NodeList, id: u64) -> Option<&admin::Node> {
     nodes.find(|node| node.node_id == id)
 }
 
-/// The follower with the most in its log.
-fn furthest(all: &admin::NodeList) -> Result<u64, Failure> {
+/// Returns the follower with the longest log.
+fn most_current_follower(all: &admin::NodeList) -> Result<u64, Failure> {
     let followers = all.nodes.iter();
     let followers = followers.filter(|node| node.has_role("FOLLOWER"));
     let next = followers.max_by_key(|node| node.last_index);
     next.map(|node| node.node_id).ok_or_else(|| {
         Failure::new(
             Exit::Failed,
-            "there is no other node that votes and answers",
+            "there is no other reachable voter to transfer the leadership to",
         )
-        .next("`quorate node join` makes the line with which another machine joins")
+        .next("add a node with `quorate node join`")
     })
 }
 
 /// The nodes as rows; used by `status` as well.
 pub(crate) fn nodes_table(answer: &admin::NodeList) -> String {
     let row = |node: &admin::Node| {
-        // Of one that does not answer it is known whether it votes.
+        // An unreachable node reports no role, but the membership shows whether it is a voter.
         let role = node
             .role
             .as_deref()
@@ -235,7 +236,7 @@ pub(crate) fn nodes_table(answer: &admin::NodeList) -> String {
     table(&heads, answer.nodes.iter().map(row))
 }
 
-/// What makes the node a bad leader, if anything.
+/// Renders the problems that make the node unfit to lead, or `good` if it has none.
 fn health(issues: &[String]) -> String {
     if issues.is_empty() {
         "good".to_owned()
@@ -320,9 +321,10 @@ NODE  ROLE    TERM  LOG  APPLIED  LAG  DISK  HEALTH     VERSION  SINCE          
 
     #[test]
     fn the_voter_that_is_furthest_leads_next() {
-        let found = furthest(&example(answer())).map_err(|failure| failure.to_string());
+        let found =
+            most_current_follower(&example(answer())).map_err(|failure| failure.to_string());
         assert_eq!(found, Ok(3));
-        assert!(furthest(&example(json!({"nodes": []}))).is_err());
+        assert!(most_current_follower(&example(json!({"nodes": []}))).is_err());
     }
 
     #[test]

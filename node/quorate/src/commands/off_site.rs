@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
 pub(crate) struct BucketArgs {
-    /// The bucket's access key. Its secret is read from standard input
+    /// Access key id for the bucket. The secret key is read from standard input
     #[arg(long, value_name = "ID")]
     pub(super) access_key: Option<String>,
     /// The bucket's region [default: us-east-1]
@@ -57,7 +57,7 @@ impl BucketArgs {
     }
 }
 
-/// Has a node try the destination. Returns the members of a request that stores it, without the name.
+/// Asks a node to test the destination. Returns the request members for storing the destination, except its name.
 pub(super) async fn check(client: &Client, destination: PutRequest) -> Result<Value, Failure> {
     let members = json!({"url": destination.url, "region": destination.region, "accessKeyId": destination.access_key_id, "secretAccessKey": destination.secret_access_key});
     let mut input = members.clone();
@@ -72,20 +72,22 @@ pub(super) async fn check(client: &Client, destination: PutRequest) -> Result<Va
 
 #[derive(Args, Debug)]
 pub(crate) struct OffSiteArgs {
-    /// https://HOST/BUCKET[/PREFIX], or a directory that every node has mounted. Without any argument, the settings and the status are shown
+    /// Destination: `https://HOST/BUCKET[/PREFIX]`, or a directory that every node has mounted. Without any argument, the command
+    /// shows the settings and the status
     url: Option<String>,
     #[command(flatten)]
     bucket: BucketArgs,
-    /// hourly, daily, weekly, rate(...) or cron(...). Volumes without a schedule get this schedule too [default: hourly]
+    /// When to back up: hourly, daily, weekly, rate(...) or cron(...). Volumes without their own schedule use this schedule too
+    /// [default: hourly]
     #[arg(long, value_name = "WHEN")]
     schedule: Option<String>,
-    /// Keep the last backup of each of so many days [default: 7]
+    /// Keep the last backup of each day for this many days [default: 7]
     #[arg(long, value_name = "DAYS")]
     keep_daily: Option<usize>,
-    /// Back up every volume now, and then send everything
+    /// Back up every volume now, and then send an off-site backup
     #[arg(long)]
     now: bool,
-    /// As --now, and also read back all copied files, and send damaged files again
+    /// Back up as with --now, then read back all copied files and resend damaged files
     #[arg(long)]
     verify: bool,
     /// Do not wait for the backup
@@ -125,7 +127,7 @@ pub(super) async fn run(client: &Client, args: OffSiteArgs, output: Format) -> R
     }
     let waits = (is_change || args.now || args.verify) && !args.detach;
     let shown = describe(client, waits).await?;
-    let mut text = words(&shown);
+    let mut text = status_text(&shown);
     if args.url.is_some() {
         text.push_str(match args.bucket.access_key {
             Some(_) => "A restore needs the URL, the bucket's key,",
@@ -163,7 +165,7 @@ async fn describe(client: &Client, waits: bool) -> Result<OffSiteBackup, Failure
     }
 }
 
-fn words(shown: &OffSiteBackup) -> String {
+fn status_text(shown: &OffSiteBackup) -> String {
     let lines = [
         shown.url.as_ref().map(|it| format!("URL: {it}")),
         shown.schedule.as_ref().map(|it| format!("Schedule: {it}")),

@@ -15,20 +15,20 @@ use crate::render::{row, show, table};
 pub(crate) enum OidcCommand {
     /// List the providers. `aws iam create-open-id-connect-provider` adds one
     Ls,
-    /// Give a provider's keys by hand, for nodes that cannot reach it
+    /// Upload a provider's signing keys, for nodes that cannot reach the provider
     Keys {
-        /// Its URL
+        /// URL of the provider
         provider: String,
-        /// The JSON Web Key Set from its jwks_uri
+        /// File with the JSON Web Key Set from the provider's jwks_uri
         #[arg(required_unless_present = "remove")]
         file: Option<PathBuf>,
-        /// Fetch the keys from the provider again
+        /// Remove the uploaded keys, so that the nodes fetch the keys from the provider again
         #[arg(long, conflicts_with = "file")]
         remove: bool,
     },
-    /// Let people sign in through a provider, to the console and by `quorate login`. Replaces its earlier settings
+    /// Let users sign in to the console and `quorate login` through a provider. Replaces the provider's earlier sign-in settings
     SignIn {
-        /// Its URL
+        /// URL of the provider
         provider: String,
         /// The cluster's client id at the provider
         #[arg(long, value_name = "ID", required_unless_present = "remove")]
@@ -36,26 +36,24 @@ pub(crate) enum OidcCommand {
         /// A file with the client's secret, if it has one
         #[arg(long, value_name = "FILE")]
         client_secret_file: Option<PathBuf>,
-        /// The claim that decides the role
+        /// Token claim that determines a user's role
         #[arg(long, value_name = "NAME", default_value = "groups")]
         claim: String,
-        /// A value of the claim and its role (repeatable; the first match applies)
+        /// Map a value of the claim to an IAM role (repeatable). The first match applies
         #[arg(long, value_name = "VALUE=ROLE", value_parser = mapping, required_unless_present = "remove")]
         role: Vec<(String, String)>,
-        /// The scopes to ask for
+        /// OAuth scopes to request, separated by spaces
         #[arg(long, default_value = "openid email profile")]
         scopes: String,
-        /// Turn it off
+        /// Turn off sign-in through this provider
         #[arg(long, conflicts_with_all = ["client_id", "client_secret_file", "claim", "role", "scopes"])]
         remove: bool,
     },
 }
 
-/// The name of an LDAP group has equals signs of its own.
+/// Parses `VALUE=ROLE`. It splits at the last `=`, because the name of an LDAP group contains equals signs.
 fn mapping(text: &str) -> Result<(String, String), String> {
-    let (value, role) = text
-        .rsplit_once('=')
-        .ok_or("it is not of the form VALUE=ROLE")?;
+    let (value, role) = text.rsplit_once('=').ok_or("expected VALUE=ROLE")?;
     Ok((value.to_owned(), role.to_owned()))
 }
 
@@ -91,7 +89,8 @@ pub(crate) async fn run(command: OidcCommand, client_args: &ClientArgs) -> Resul
         } => {
             let read = |path: PathBuf| {
                 input_file::text(&path).map_err(|error| {
-                    Failure::new(Exit::Usage, format!("read {}", path.display())).because(error)
+                    Failure::new(Exit::Usage, format!("cannot read {}", path.display()))
+                        .because(error)
                 })
             };
             let secret = client_secret_file.map(read).transpose()?;

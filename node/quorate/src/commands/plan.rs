@@ -1,4 +1,4 @@
-//! `quorate plan`: what would come of a change. Nothing is changed: the scheduler works on a copy of the state.
+//! `quorate plan`: previews a change by running the scheduler on a copy of the state.
 
 use std::path::{Path, PathBuf};
 
@@ -13,31 +13,31 @@ use crate::input_file;
 use crate::render::{row, short, show_text, table};
 use crate::response::Typed;
 
-pub(crate) const EXIT_CODES: &str = "Exit codes: 0 all tasks fit, 1 some would not fit or the plan does not converge; the others are those of every command (`quorate help`).";
+pub(crate) const EXIT_CODES: &str = "Exit codes: 0 if all tasks fit, 1 if some would not fit or the plan does not converge. `quorate help` lists the other codes.";
 
-/// What may be thought of.
+/// The changes that can be previewed.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PlanCommand {
-    /// Instances are drained
+    /// Preview draining instances
     #[command(after_help = EXIT_CODES)]
     Drain(DrainArgs),
-    /// A service wants another number of tasks
+    /// Preview changing a service's desired count
     #[command(after_help = EXIT_CODES)]
     Scale(ScaleArgs),
-    /// All instances with this attribute are lost: a zone, a rack, a host
+    /// Preview the loss of all instances that have an attribute, such as a zone, a rack or a host
     #[command(after_help = EXIT_CODES)]
     Lose(LoseArgs),
-    /// A service is deployed with the task definition in a file, which is not registered
+    /// Preview deploying a task definition from a file, without registering it
     #[command(after_help = EXIT_CODES)]
     Deploy(DeployArgs),
-    /// A service moves tasks to spread them better, as with `availabilityZoneRebalancing: ENABLED`
+    /// Preview rebalancing a service's tasks, as with `availabilityZoneRebalancing: ENABLED`
     #[command(after_help = EXIT_CODES)]
     Rebalance(RebalanceArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
-    /// Ids or ARNs, at most ten
+    /// Ids, unique id prefixes or ARNs of up to ten instances
     #[arg(required = true, value_name = "INSTANCE")]
     instances: Vec<String>,
     #[command(flatten)]
@@ -46,9 +46,9 @@ pub(crate) struct DrainArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct ScaleArgs {
-    /// Name or ARN
+    /// Name or ARN of the service
     service: String,
-    /// How many tasks it would want
+    /// New desired count
     #[arg(value_name = "N")]
     count: u32,
     #[command(flatten)]
@@ -77,7 +77,7 @@ pub(crate) struct DeployArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct RebalanceArgs {
-    /// Name or ARN
+    /// Name or ARN of the service
     service: String,
     #[command(flatten)]
     within: Within,
@@ -97,7 +97,7 @@ pub(crate) async fn run(mut command: PlanCommand, client_args: &ClientArgs) -> R
             .complete(&client, &args.within.cluster, &args.instances)
             .await?;
     }
-    let body = thought(&command)?;
+    let body = plan_request(&command)?;
     let answer: WithJson<admin::Plan> = client
         .call_quorate("DescribePlan", body)
         .await?
@@ -106,8 +106,8 @@ pub(crate) async fn run(mut command: PlanCommand, client_args: &ClientArgs) -> R
     verdict(&answer).map_or(Ok(()), Err)
 }
 
-/// The call that asks for it.
-fn thought(command: &PlanCommand) -> Result<Value, Failure> {
+/// Builds the DescribePlan request.
+fn plan_request(command: &PlanCommand) -> Result<Value, Failure> {
     Ok(match command {
         PlanCommand::Drain(args) => json!({
             "cluster": args.within.cluster, "drain": {"containerInstances": args.instances},
@@ -128,7 +128,7 @@ fn thought(command: &PlanCommand) -> Result<Value, Failure> {
     })
 }
 
-/// A bad file is exit code 1 here, as it was in the first release.
+/// Reads a task definition. An invalid file gives exit code 1, for compatibility with the first release.
 fn definition(file: &Path) -> Result<Value, Failure> {
     let read = || {
         let given = registrable(input_file::object(file)?);
@@ -138,7 +138,7 @@ fn definition(file: &Path) -> Result<Value, Failure> {
     read().map_err(|failure: Failure| failure.coded(Exit::Failed as u8))
 }
 
-/// Moves in order, what services end with, what would not fit, what stays where it should not.
+/// Renders the moves in order, the services' final counts, the tasks that would not fit, and the tasks left on drained instances.
 fn plan(answer: &admin::Plan) -> String {
     let mut out = moves_table(answer);
     let mut part = |head: &str, count: usize, rows: String| {
@@ -157,7 +157,7 @@ fn plan(answer: &admin::Plan) -> String {
         shortfalls_table(answer),
     );
     part(
-        "stays on what is drained:",
+        "tasks that would stay on drained instances:",
         answer.left.len(),
         left_table(answer),
     );
@@ -196,7 +196,7 @@ fn services_table(answer: &admin::Plan) -> String {
     table(&heads, answer.services.iter().map(row))
 }
 
-/// A row for each instance that takes no more, and for each thing that the service says itself.
+/// Renders a row for each instance that cannot take another task, and for each message of the service.
 fn shortfalls_table(answer: &admin::Plan) -> String {
     let rows = |short_of: &admin::Shortfall| {
         let head = row![short_of.service_name, short_of.missing_count];
@@ -204,8 +204,8 @@ fn shortfalls_table(answer: &admin::Plan) -> String {
             .container_instances
             .iter()
             .map(|one| row![short(&one.container_instance_arn), one.reason, one.detail]);
-        let said = short_of.messages.iter().map(|one| row!["", "", one]);
-        let all: Vec<Vec<String>> = instances.chain(said).collect();
+        let messages = short_of.messages.iter().map(|one| row!["", "", one]);
+        let all: Vec<Vec<String>> = instances.chain(messages).collect();
         let all = if all.is_empty() {
             vec![vec![String::new(); 3]]
         } else {
@@ -235,28 +235,31 @@ fn summary(answer: &admin::Plan) -> String {
     let moves = &answer.moves;
     let count = |action: &str| moves.iter().filter(|one| one.action == action).count();
     let last = moves.last().map_or_else(String::new, |one| {
-        format!(", the last after {} s", one.after_seconds)
+        format!(
+            " The last change would happen after {} s.",
+            one.after_seconds
+        )
     });
     format!(
-        "\n{} start, {} stop, {} are lost{last}\n",
+        "\nTasks: {} would start, {} would stop, {} would be lost.{last}\n",
         count("START"),
         count("STOP"),
         count("LOSE")
     )
 }
 
-/// How the command fails, if the plan does.
+/// Returns an error if tasks would not fit or the plan does not converge.
 fn verdict(answer: &admin::Plan) -> Option<Failure> {
     let missing = answer.shortfalls.iter();
     let missing: u64 = missing.map(|one| one.missing_count).sum();
     if missing > 0 {
         let what = format!("{missing} tasks would not fit");
         return Some(Failure::new(Exit::Failed, what).next(
-            "add instances, or free what the reasons name; `quorate instance ls` shows what is free where",
+            "add instances, or free the resources in the REASON column. `quorate instance ls` shows each instance's free resources",
         ));
     }
     (!answer.settled).then(|| {
-        let what = "the plan does not converge; the moves above are the first";
+        let what = "the plan does not converge, so only its first moves are shown";
         Failure::new(Exit::Failed, what).next("plan a smaller change")
     })
 }
@@ -299,11 +302,11 @@ SERVICE  MISSING  INSTANCE  REASON    DETAIL
 web      1        mi-1      INACTIVE  -
 web      1        -         -         (service web) was unable
 
-stays on what is drained:
+tasks that would stay on drained instances:
 INSTANCE  TASK  GROUP
 mi-1      0456  family:job
 
-1 start, 1 stop, 0 are lost, the last after 41 s
+Tasks: 1 would start, 1 would stop, 0 would be lost. The last change would happen after 41 s.
 ";
         assert_eq!(plan(&example(answer())), expected);
     }

@@ -24,7 +24,8 @@ const READ_BYTES: usize = 32 << 10;
 pub(crate) struct PortForwardArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// TCP ports. Without LOCAL it is the same port, and with an empty LOCAL a free one
+    /// TCP ports to forward. 8080:80 forwards local port 8080 to container port 80, 80 uses the same port on both sides, and :80
+    /// picks a free local port
     #[arg(required = true, value_name = "[LOCAL:]REMOTE", value_parser = ports)]
     ports: Vec<(u16, u16)>,
     /// The local address to listen on
@@ -62,7 +63,7 @@ pub(crate) async fn run(args: PortForwardArgs, client: Client) -> Result<(), Fai
         JoinSet::new(),
     );
     for &(local, remote) in &forwarder.args.ports {
-        // So that a missing permission shows now, and not at the first connection.
+        // Request a session now, so that a missing permission is reported before the first connection.
         forwarder.token(&task, remote).await?;
         let listener = TcpListener::bind((forwarder.args.address, local))
             .await
@@ -107,7 +108,7 @@ impl Forwarder {
         Ok(self.client.call_quorate("ForwardPort", json!({"cluster": target.cluster, "task": task, "container": target.container, "port": port})).await?.typed()?)
     }
 
-    /// When a service's task has stopped, connections go to another one.
+    /// Forwards one connection. If a service's task has stopped, another task of the service is used.
     async fn forward(&self, stream: TcpStream, port: u16) -> Result<(), Failure> {
         let known = self.task.lock().await.clone();
         let response = match self.token(&known, port).await {

@@ -12,16 +12,16 @@ use crate::render::{row, show, table};
 pub(crate) enum QuotaCommand {
     /// List the quotas, and how much of each is used
     Ls,
-    /// Change a quota. What exceeds it already stays
+    /// Change a quota. Existing resources are kept even if they exceed the new limit
     Set {
-        /// As `ls` shows it
+        /// Name of the quota, as `quorate quota ls` shows it
         name: String,
         /// The new limit
         value: u64,
     },
-    /// Give a quota its default again
+    /// Reset a quota to its default
     Reset {
-        /// As `ls` shows it
+        /// Name of the quota, as `quorate quota ls` shows it
         name: String,
     },
 }

@@ -12,10 +12,10 @@ use crate::render::print;
 
 #[derive(Args, Debug)]
 pub(crate) struct RecoverArgs {
-    /// Data directory of the node whose disk is left; the node must not run
+    /// Data directory of the surviving node. The node must be stopped
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Do it. The other nodes can never come back to this cluster
+    /// Perform the recovery. This cannot be undone: the other nodes can never rejoin with their old data
     #[arg(long)]
     confirm: bool,
 }
@@ -27,14 +27,14 @@ pub(crate) async fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let data_dir = args.data_dir.display();
     if !args.confirm {
         return print(&format!(
-            "Nothing was changed. If disks of other nodes are left, inspect them first in the same way, and take the one whose log ends last: the greatest term, then the greatest entry.\nnext, irreversibly: quorate recover --data-dir {data_dir} --confirm\n"
+            "Nothing was changed. If the disks of other nodes survive, run this command on each of them first. Recover from the disk with the highest term, and among those the highest entry.\nnext, irreversibly: quorate recover --data-dir {data_dir} --confirm\n"
         ));
     }
     let recovered = recover(&args.data_dir, &outlook)?;
     print(&done(&args.data_dir, &outlook.survivor, &recovered))
 }
 
-/// The members, this disk's content, and what it cannot know.
+/// Describes the cluster's members, the log on this disk, and the entries that may be lost.
 fn report(outlook: &Outlook) -> String {
     let (survivor, mut out) = (&outlook.survivor, String::new());
     let holds = &survivor.holds;
@@ -53,7 +53,7 @@ fn report(outlook: &Outlook) -> String {
     let open = holds.last.saturating_sub(holds.committed);
     if open > 0 {
         line(format!(
-            "Up to {} they are known to be committed; the {open} after that are kept as well.",
+            "Entries up to {} are known to be committed; the {open} after that are kept as well.",
             holds.committed
         ));
     }
@@ -64,7 +64,7 @@ fn report(outlook: &Outlook) -> String {
             holds.last + 1
         )),
         _ => line(
-            "Lost: whatever was done in the last moments without this node. It knows of nothing that it lacks."
+            "Lost: any last changes that did not reach this node. This node knows of no such changes."
                 .to_owned(),
         ),
     }
@@ -105,7 +105,7 @@ impl From<RecoverError> for Failure {
             RecoverError::Majority { .. } | RecoverError::Alone => Exit::Usage,
             RecoverError::Exchange { .. } => Exit::DataDir,
             RecoverError::Survey(survey) if survey.is_in_use() => {
-                let failure = Self::new(Exit::DataDir, "the node runs").because(error);
+                let failure = Self::new(Exit::DataDir, "the node is running").because(error);
                 return failure.next("stop the node, then run the command again");
             }
             RecoverError::Survey(_) | RecoverError::Write(_) => Exit::Failed,

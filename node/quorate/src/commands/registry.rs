@@ -29,20 +29,20 @@ pub(crate) enum RegistryCommand {
     },
     /// Show the registry's names, its size, and whether every blob has its copies
     Status,
-    /// Set the names that mean this registry
+    /// Set the registry's host name and aliases
     #[command(arg_required_else_help = true)]
     Configure {
-        /// The host that ECR's API gives to clients, such as that of a proxy in front of the nodes; '' removes it
+        /// Host that the ECR API reports to clients, such as a proxy in front of the nodes. An empty value removes the setting
         #[arg(long, value_name = "HOST[:PORT]")]
         host: Option<String>,
-        /// An AWS account id or a registry's host that task definitions name (repeatable)
+        /// Treat images of this AWS account id or registry host as images of this registry (repeatable)
         #[arg(long)]
         alias: Vec<String>,
         /// Remove an alias (repeatable)
         #[arg(long, value_name = "ALIAS")]
         remove_alias: Vec<String>,
     },
-    /// Drop the layers that no image uses, without the usual wait. A push in progress may fail
+    /// Delete the layers that no image uses now, without the usual grace period. A push in progress may fail
     Gc,
 }
 
@@ -129,10 +129,10 @@ pub(super) async fn authorization(client: &Client) -> Result<ecr::AuthorizationD
     Ok(response.authorization_data.pop().unwrap_or_default())
 }
 
-/// Returns the registry's host.
+/// Installs the cluster's CA for Docker and runs `docker login`. Returns the registry's host.
 async fn login(client: &Client, certs_dir: &Path) -> Result<String, Failure> {
     let data = authorization(client).await?;
-    // It becomes a directory's name.
+    // The host is validated because it becomes a directory name.
     let host = data
         .proxy_endpoint
         .strip_prefix("https://")
@@ -166,7 +166,7 @@ async fn login(client: &Client, certs_dir: &Path) -> Result<String, Failure> {
                         &path.to_string_lossy(),
                     ])
                     .unwrap_or_default();
-                    Failure::new(Exit::Failed, format!("write {}", path.display()))
+                    Failure::new(Exit::Failed, format!("cannot write {}", path.display()))
                         .because(error)
                         .next(format!("{line}, then run this again"))
                 })?;
@@ -181,7 +181,7 @@ async fn login(client: &Client, certs_dir: &Path) -> Result<String, Failure> {
         .stdout(Stdio::null())
         .spawn();
     let mut docker =
-        docker.map_err(|error| Failure::new(Exit::Failed, "run docker").because(error))?;
+        docker.map_err(|error| Failure::new(Exit::Failed, "cannot run docker").because(error))?;
     docker
         .stdin
         .take()

@@ -14,7 +14,7 @@ use quorate_server::disaster::{
 use quorate_server::{Config, FIRST_ACCESS_KEY};
 use serde_json::{Map, Value, json};
 
-use super::backup::shown;
+use super::backup::metadata_json;
 use super::backup_blobs::{self, Copied};
 use super::backup_source::{Source, SourceArgs};
 use super::setup::Setup;
@@ -36,28 +36,30 @@ pub(crate) struct RestoreArgs {
     drill: bool,
     #[command(flatten)]
     source: SourceArgs,
-    /// Only write this data directory, which may hold nothing but a key file. Without it, the node's settings are written too and its unit is started
+    /// Restore into this data directory without setting up the machine. The directory must be empty except for a key file.
+    /// Without this flag, the command also writes the node's settings and starts its systemd unit
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The key file of the deployment that was saved [default: secret.key in the data directory]
+    /// Key file of the cluster that was backed up [default: secret.key in the data directory]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// The directory of `backup save --blobs`, or of backup-blobs. Without it, images must be pushed and volumes backed up again
+    /// Directory with the blobs that `backup save --blobs` or the setting backup-blobs copied. Without the blobs, you must push
+    /// images and back up volumes again
     #[arg(long, value_name = "DIR")]
     blobs: Option<PathBuf>,
-    /// Id of the new node [default: the one that had this machine's address; with --data-dir, the first]
+    /// Id of the new node [default: the id of the node that had this machine's address; with --data-dir, the first id]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     node_id: Option<u64>,
-    /// Where other nodes and agents will reach it [default: where the backup knows that node]
+    /// Address at which other nodes and agents will reach the new node [default: the node's peer address in the backup]
     #[arg(long, value_name = "HOST:PORT")]
     peer_address: Option<String>,
-    /// Where people will reach it [default: the same]
+    /// Address at which API clients will reach the new node [default: the node's API address in the backup]
     #[arg(long, value_name = "HOST:PORT")]
     api_address: Option<String>,
-    /// Where it serves /metrics and /readyz [default: 127.0.0.1:6572]
+    /// Address on which the new node serves /metrics and /readyz [default: 127.0.0.1:6572]
     #[arg(long, value_name = "ADDRESS", conflicts_with = "data_dir")]
     health: Option<String>,
-    /// How its log is kept, as the server's setting: sled or segments
+    /// Storage engine of the new node's Raft log: sled or segments
     #[arg(long, value_name = "ENGINE", default_value = "sled")]
     log_engine: EngineKind,
 }
@@ -81,10 +83,10 @@ pub(crate) async fn run(args: &RestoreArgs, output: Format) -> Result<(), Failur
         next.push_str(NEW_AGENTS);
     }
     let effects = if args.drill { DRILL_EFFECTS } else { EFFECTS };
-    let mut told = shown(&restored.about, &restored.digest.to_string());
-    told["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
+    let mut summary = metadata_json(&restored.about, &restored.digest.to_string());
+    summary["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
     if quorate_blobstore::records(&restored.state).next().is_some() {
-        told["blobs"] = json!(copied);
+        summary["blobs"] = json!(copied);
     }
     if !copied.missing_volume_backups.is_empty() {
         next.insert_str(0, "The missing volume backups cannot be restored. Back those volumes up again, or copy their blobs into the node's blob-dir.\n");
@@ -94,8 +96,8 @@ pub(crate) async fn run(args: &RestoreArgs, output: Format) -> Result<(), Failur
     }
     show_text(
         output,
-        &told,
-        &format!("{}\n{effects}{next}", outline(&told)),
+        &summary,
+        &format!("{}\n{effects}{next}", outline(&summary)),
     )
 }
 
@@ -146,7 +148,7 @@ async fn running_original(args: &RestoreArgs, about: &About) -> Option<String> {
     })
 }
 
-/// The blobs come first, so that a download that fails can be repeated.
+/// Restores the blobs and then the state. In this order, a failed download can be retried.
 async fn restore_to(
     args: &RestoreArgs,
     (loaded, source): (Loaded, Option<Source>),
@@ -182,7 +184,7 @@ async fn restore_to(
     Ok((restored, copied))
 }
 
-/// Writes only the data directory. Returns what is left to do.
+/// Writes only the data directory. The returned text lists the user's next steps.
 async fn write_directory(
     args: &RestoreArgs,
     data_dir: &Path,
@@ -210,7 +212,7 @@ async fn write_directory(
         &restored.node,
     );
     let key_file = match &restored.key_file {
-        KeyFile::Unneeded => "There are no access keys in it.".to_owned(),
+        KeyFile::Unneeded => "The backup contains no access keys.".to_owned(),
         KeyFile::Fits => {
             format!("Access keys are sealed with the key file, and {path} opens them.")
         }
@@ -240,7 +242,7 @@ async fn set_up(
     let keychain = Keychain::load(&key_file).map_err(|error| {
         not_restored(Exit::Config)
             .because(error)
-            .next("name the deployment's key file with --key-file")
+            .next("name the original cluster's key file with --key-file")
     })?;
     let backup = read(args, &key_file).await?;
     let about = backup.0.0.clone();
@@ -280,13 +282,16 @@ async fn set_up(
     let failed = |error| {
         Failure::new(
             Exit::DataDir,
-            format!("write the key files in {}", config.data_dir.display()),
+            format!(
+                "cannot write the key files in {}",
+                config.data_dir.display()
+            ),
         )
         .because(error)
     };
     std::fs::read_to_string(&key_file)
         .and_then(|keys| match &kept {
-            // It may have newer keys, which later backups need.
+            // The existing key file may have newer keys, which later backups need.
             Some(kept) => kept.add_keys(&keys, &config.key_file()),
             None => write_secret(&config.key_file(), &keys),
         })
@@ -407,7 +412,7 @@ impl Place {
         })
     }
 
-    /// As flags of `quorate server`.
+    /// Returns the new node's settings, in the form of flags of `quorate server`.
     fn settings(&self, args: &RestoreArgs, about: &About) -> Result<Map<String, Value>, Failure> {
         let ((host, peer_port), (api_host, api_port)) = (split(&self.peer)?, split(&self.api)?);
         if host != api_host {

@@ -1,4 +1,5 @@
-//! `quorate instance roll`: starts a roll and watches it. The leader carries it out, so it goes on without this command.
+//! `quorate instance roll`: starts and watches a roll, which drains instances in turn and runs a hook on each. The leader runs
+//! the roll, so it continues if this command exits.
 
 use std::time::Duration;
 
@@ -26,22 +27,22 @@ pub(crate) struct RollArgs {
     /// Watch the current roll, or show the last one
     #[arg(long, group = "action")]
     status: bool,
-    /// Go on after a failure or --stop. Failed instances are tried again, unless you have activated them
+    /// Resume the roll after a failure or --stop. Failed instances are retried, unless you have activated them
     #[arg(long, group = "action")]
     resume: bool,
-    /// Begin no further instance. A hook that runs is not interrupted
+    /// Stop the roll before the next instance. A running hook is not interrupted
     #[arg(long, group = "action")]
     stop: bool,
-    /// Ids, unique id prefixes or ARNs [default: all instances of the cluster]
+    /// Ids, unique id prefixes or ARNs of the instances to patch [default: all instances of the cluster]
     #[arg(value_name = "INSTANCE", conflicts_with_all = ["status", "resume", "stop"])]
     instances: Vec<String>,
-    /// Instances at a time, all of one zone [default: 1]
+    /// Number of instances to patch at a time. They are always in the same zone [default: 1]
     #[arg(long, value_name = "N", conflicts_with_all = ["status", "resume", "stop"])]
     at_once: Option<u64>,
-    /// Limit for each instance's drain, for its hook, and for its return [default: 30m]
+    /// Timeout of each step on an instance: draining, running the hook, and reconnecting [default: 30m]
     #[arg(long, value_name = "SPAN", conflicts_with_all = ["status", "resume", "stop"])]
     timeout: Option<Span>,
-    /// Move each instance's sticky volumes to another before it is drained
+    /// Move each instance's sticky volumes to another instance before draining it
     #[arg(long, conflicts_with_all = ["status", "resume", "stop"])]
     move_volumes: bool,
     /// Show the state once, and do not wait
@@ -103,7 +104,7 @@ pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Res
     show_text(output, &answer, &printed)?;
     match roll.status.as_str() {
         "FAILED" if !args.stop => Err(Failure::new(Exit::Failed, roll.reason.clone())
-            .next("repair it, then run `quorate instance roll --resume`")),
+            .next("fix the cause, then run `quorate instance roll --resume`")),
         "STOPPED" if !args.stop => Err(Failure::new(Exit::Failed, "the roll was stopped")
             .next("`quorate instance roll --resume` continues")),
         _ => Ok(()),

@@ -15,21 +15,21 @@ use crate::response::Typed;
 /// Secrets Manager's limit.
 const VALUE_MAX_BYTES: u64 = 65_536;
 
-/// What can be done with secrets.
+/// The subcommands for secrets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {
-    /// Create a secret or give it a new value, read from standard input. A single line loses its line break
+    /// Create or update a secret with a value from standard input. If the value is a single line, its trailing line break is removed
     Set {
-        /// Letters, digits and characters of /_+=.@-
+        /// Name of the secret: letters, digits and the characters /_+=.@-
         name: String,
     },
     /// List the secrets, without their values
     Ls,
     /// Delete a secret. For 30 days `aws secretsmanager restore-secret` can bring it back
     Rm {
-        /// Name or ARN
+        /// Name or ARN of the secret
         name: String,
-        /// Delete it at once, without recovery
+        /// Delete the secret immediately, so that it cannot be restored
         #[arg(long)]
         force: bool,
     },
@@ -103,7 +103,7 @@ async fn set(client: &Client, name: &str, value: &str) -> Result<Value, ClientEr
                 .call_secrets_manager("CreateSecret", body("Name"))
                 .await
         }
-        // It is scheduled for deletion.
+        // The secret is scheduled for deletion.
         Err(ClientError::Exception { code, .. }) if code == "InvalidRequestException" => {
             client
                 .call_secrets_manager("RestoreSecret", json!({ "SecretId": name }))

@@ -20,22 +20,23 @@ const POLL: Duration = Duration::from_millis(200);
 pub(crate) enum CaCommand {
     /// Print the CA's certificate, for AWS_CA_BUNDLE
     Show,
-    /// Replace the CA's key. Every node has to be up; calls and tasks go on
+    /// Replace the CA's key. Every node must be up. API calls and tasks are not interrupted
     Rotate,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyFileCommand {
-    /// Add a new key to every node's key file, encrypt with it from now on, and replace the CA. Every node has to be up; calls and tasks go on
+    /// Add a new key to every node's key file, encrypt with that key from now on, and replace the CA. Every node must be up. API
+    /// calls and tasks are not interrupted
     Rotate,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct SecureArgs {
-    /// Do it; without this, only show who would be locked out
+    /// Apply the change. Without this flag, the command only shows who would be locked out
     #[arg(long)]
     confirm: bool,
-    /// Also lock out agents that are connected or have tasks
+    /// Apply the change even if it locks out agents that are connected or have tasks
     #[arg(long, requires = "confirm")]
     force: bool,
 }
@@ -73,12 +74,12 @@ pub(crate) async fn run_key_file(
     let client = client_args.access.client()?;
     let distribute =
         |adds_key| client.call_quorate("DistributeKeyFile", json!({"addsKey": adds_key}));
-    // An interrupted rotation of the CA has a key that the old key file opens, so it is not the one that stays.
+    // Finish an interrupted CA rotation first. The old key file can decrypt that rotation's key, so the CA is rotated again below.
     if describe(&client).await?.certificate_authority.is_rotating {
         rotate_ca(&client).await?;
     }
     let new = distribute(true).await?;
-    // For a node that has joined meanwhile.
+    // Distribute again, in case a node has joined meanwhile.
     distribute(false).await?;
     change(&client, "UseKey", new).await?;
     rotate_ca(&client).await?;
@@ -144,7 +145,7 @@ pub(crate) async fn run_secure(args: &SecureArgs, client_args: &ClientArgs) -> R
     )
 }
 
-/// What `quorate status` says of a cluster that is not closed.
+/// The warnings that `quorate status` prints if the cluster still accepts plain HTTP or unauthenticated machines.
 pub(crate) fn warnings(security: Option<&admin::Security>, nodes: &admin::NodeList) -> String {
     let mut lines = String::new();
     if let Some(security) = security.filter(|it| !it.is_closed) {
@@ -192,7 +193,7 @@ async fn change(client: &Client, operation: &str, input: Value) -> Result<(), Fa
                     Exit::WaitTimedOut,
                     format!("node {} has not stored the new CA", node.node_id),
                 )
-                .next("bring it back or remove it, and run the command again"));
+                .next("start or remove that node, and run the command again"));
             }
             Some(_) => sleep(POLL).await,
         }

@@ -16,14 +16,14 @@ pub(crate) const ROLE: Role = Role {
     prefix: "QUORATE_SERVER_",
     keys: &[
         Key::new("node-id", Shape::Number),
-        Key::new("init", Shape::Truth),
+        Key::new("init", Shape::Boolean),
         Key::new("access-key", Shape::Texts),
         Key::new("tls-name", Shape::Texts),
         Key::new("audit-mib", Shape::Number),
         Key::new("logs-mib", Shape::Number),
         Key::new("blob-reserve-mib", Shape::Number),
-        Key::new("backup-blobs", Shape::Truth),
-        Key::new("backup-encrypt", Shape::Truth),
+        Key::new("backup-blobs", Shape::Boolean),
+        Key::new("backup-encrypt", Shape::Boolean),
         Key::new("moves-per-minute", Shape::Number),
         Key::new("snapshot-every", Shape::Number),
         Key::new("backup-keep", Shape::Number),
@@ -33,69 +33,77 @@ pub(crate) const ROLE: Role = Role {
     ],
 };
 
-/// Every flag is also a key of the file, and a variable: --node-id, `node-id = 1`, QUORATE_SERVER_NODE_ID. Flags win
-/// over variables, and these over the file.
+/// Every flag can also be set in the settings file or as a variable: --node-id, `node-id = 1`, QUORATE_SERVER_NODE_ID. A flag
+/// overrides a variable, and a variable overrides the file.
 #[derive(Args, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct ServerArgs {
-    /// TOML file with any of these settings [env: QUORATE_SERVER_CONFIG]
+    /// TOML file to read settings from. Flags and environment variables override the file [env: QUORATE_SERVER_CONFIG]
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub(crate) config: Option<PathBuf>,
-    /// Found a cluster that accepts plain HTTP and agents without a token; prefer `quorate init`
+    /// Create a one-node cluster that accepts plain HTTP and agents without a token. Rejected if the data directory is already in
+    /// use. Prefer `quorate init`
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     init: bool,
-    /// Join a cluster with the token that `quorate node join` printed at one of its nodes
+    /// Join a cluster with an invitation from `quorate node join` or `quorate node replace`. Prefer `quorate join`
     #[arg(long, value_name = "TOKEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<String>,
-    /// Host by which others reach this node, where it listens on all addresses [default: what is found out]
+    /// Host name or IP address at which others reach this node, if it listens on all addresses. Without this setting, the node
+    /// follows changes of its machine's address [default: detected]
     #[arg(long, value_name = "HOST")]
     #[serde(skip_serializing_if = "Option::is_none")]
     advertise: Option<String>,
-    /// Id of this node, one of --nodes, never to be given to another disk [default: what --data-dir says; 1 in a new one]
+    /// Id of this node. If --nodes is set, it must list this id. Never reuse an id with another disk [default: the id stored in
+    /// --data-dir, or 1 for a new directory]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     node_id: Option<String>,
-    /// Directory of log, snapshots and guard file [default: /var/lib/quorate/server]
+    /// Directory for this node's Raft log, snapshots and guard file. Use the fastest disk [default: /var/lib/quorate/server]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<String>,
-    /// Listener of the API (ECS, STS) [default: 127.0.0.1:6570; for `init` and `join`, 0.0.0.0:6570]
+    /// Address on which the API listens [default: 127.0.0.1:6570; for `init` and `join`, 0.0.0.0:6570]
     #[arg(long, value_name = "ADDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     api: Option<String>,
-    /// Listener for nodes and agents [default: 127.0.0.1:6571; for `init` and `join`, 0.0.0.0:6571]
+    /// Address on which the node listens for other nodes and for agents [default: 127.0.0.1:6571; for `init` and `join`, 0.0.0.0:6571]
     #[arg(long, value_name = "ADDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     peer: Option<String>,
-    /// Listener of /metrics, /livez and /readyz [default: 127.0.0.1:6572]
+    /// Address on which the node serves /metrics, /livez and /readyz [default: 127.0.0.1:6572]
     #[arg(long, value_name = "ADDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     health: Option<String>,
-    /// Every node of those that found a cluster together: ID=PEER-ADDR/API-ADDR,... [default: this node alone]
+    /// All nodes that create a cluster together, as a comma-separated list of ID=PEER-ADDR/API-ADDR. Each node needs the same
+    /// list and key file before it starts. Such a cluster accepts plain HTTP until you run `quorate secure` [default: this node
+    /// alone]
     #[arg(long, value_name = "LIST")]
     #[serde(skip_serializing_if = "Option::is_none")]
     nodes: Option<String>,
-    /// Name of a control plane that is founded; nodes of another name are refused [default: quorate]
+    /// Name of the control plane. Nodes with a different name are rejected [default: quorate]
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_name: Option<String>,
-    /// Region in ARNs and signatures [default: us-east-1]
+    /// AWS region used in ARNs and signatures. A node exits if it creates or joins a cluster that has a different region [default: us-east-1]
     #[arg(long, value_name = "REGION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<String>,
-    /// Account in ARNs, twelve digits [default: 000000000000]
+    /// Twelve-digit AWS account number used in ARNs. A node exits if it creates or joins a cluster that has a different account
+    /// [default: 000000000000]
     #[arg(long, value_name = "ID")]
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<String>,
-    /// Key pair that may call at this node, ID:SECRET (repeatable; better in the file or a variable, where `ps` does not show it).
-    /// Without any, the first key is made by the cluster and written to first-access-key in --data-dir
+    /// Static access key that this node accepts, as ID:SECRET (repeatable). Prefer `quorate key`, or at least the settings file,
+    /// because `ps` shows flags. Without a static key, the cluster creates its first key and writes it to first-access-key in
+    /// --data-dir
     #[arg(long, value_name = "PAIR")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     access_key: Vec<String>,
-    /// File with the deployment's secret, the same at every node; the first node makes it [default: secret.key in --data-dir]
+    /// Path of the key file, which encrypts secrets and access keys. The first node creates the file, and its content is the same
+    /// on all nodes [default: secret.key in --data-dir]
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     key_file: Option<String>,
@@ -107,7 +115,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     tls_key: Option<String>,
-    /// Another DNS name or IP address for the API's certificate from the cluster's CA, such as a load balancer's (repeatable)
+    /// Additional DNS name or IP address for the API certificate that the cluster's CA issues, such as the name of a load balancer (repeatable)
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tls_name: Vec<String>,
@@ -115,43 +123,47 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     audit_mib: Option<String>,
-    /// Disk space for the logs of tasks, in MiB [default: 4096]
+    /// Disk space for the logs of tasks, in MiB. They are stored in `logs` under --data-dir. Mount another disk there to keep
+    /// them away from the Raft log [default: 4096]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     logs_mib: Option<String>,
-    /// Directory for the layers of images [default: blobs in --data-dir]
+    /// Directory for blobs (image layers and volume backups). Each node needs its own directory. Under systemd, allow another
+    /// directory with `ReadWritePaths=` [default: blobs in --data-dir]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_dir: Option<String>,
-    /// Uploads are refused when they would leave less free disk space, in MiB [default: 1024]
+    /// Space to keep free on the disk of --blob-dir, in MiB. An upload that would leave less is rejected [default: 1024]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_reserve_mib: Option<String>,
-    /// Keep blobs in this S3-compatible bucket, https://HOST/BUCKET, and not on each node
+    /// S3-compatible bucket that stores blobs instead of the nodes' disks, as `https://HOST/BUCKET[/PREFIX]`
     #[arg(long, value_name = "URL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_s3_url: Option<String>,
-    /// The bucket's region [default: us-east-1]
+    /// Region of the bucket in --blob-s3-url [default: us-east-1]
     #[arg(long, value_name = "REGION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_s3_region: Option<String>,
-    /// The bucket's access key, ID:SECRET (better in the file or a variable)
+    /// Access key for the bucket in --blob-s3-url, as ID:SECRET. Prefer the settings file or a variable, because `ps` shows flags
     #[arg(long, value_name = "PAIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_s3_key: Option<String>,
-    /// Silence after which an instance's tasks are given up [default: 60s]
+    /// How long an instance may be silent before it counts as lost and its tasks are replaced. Raise this for a large fleet [default: 60s]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     lost_after: Option<String>,
-    /// A service's task without a health check counts as healthy after running this long [default: 40s]
+    /// How long a service's task without a health check must run to count as healthy [default: 40s]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     healthy_after: Option<String>,
-    /// Range of the addresses of tasks; it must overlap no route of any instance [default: 10.216.0.0/14]
+    /// IP range from which tasks get their addresses. It must not overlap a route of any instance. An instance adopts a change
+    /// when it registers without tasks [default: 10.216.0.0/14]
     #[arg(long, value_name = "CIDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_network_range: Option<String>,
-    /// Prefix length of each instance's part of that range [default: 24]
+    /// Prefix length of the subnet that each instance gets from --task-network-range, from 20 to 30. An instance adopts a change
+    /// when it registers without tasks [default: 24]
     #[arg(long, value_name = "BITS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_subnet_prefix: Option<String>,
@@ -159,66 +171,70 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     vxlan_port: Option<String>,
-    /// An unused address of the nodes' LAN, which one of them holds for clients of the API
+    /// Unused IP address in the nodes' LAN. One node at a time holds it, so that API clients need only one address
     #[arg(long, value_name = "ADDRESS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     floating_address: Option<String>,
-    /// Tasks that rebalancing begins to move within a minute, over all services; 0: none [default: 10]
+    /// Maximum number of task moves that rebalancing starts per minute, across all services. 0 disables rebalancing [default: 10]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     moves_per_minute: Option<String>,
-    /// The interval of the leader's heartbeats [default: 100ms]
+    /// Interval between the Raft leader's heartbeats [default: 100ms]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     heartbeat: Option<String>,
-    /// Silence after which a follower stands for election, at random within the range [default: 600ms..1200ms]
+    /// Range of the randomized Raft election timeout. Raise it for slow disks or distant nodes; `quorate doctor` prints the value
+    /// to set [default: 600ms..1200ms]
     #[arg(long, value_name = "MIN..MAX")]
     #[serde(skip_serializing_if = "Option::is_none")]
     election: Option<String>,
-    /// How the log is kept: sled or segments [default: sled]
+    /// Storage engine of the Raft log: sled, or segments for plain files. Choose it before the node's first start [default: sled]
     #[arg(long, value_name = "ENGINE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     log_engine: Option<String>,
-    /// Log entries between two snapshots [default: 50000]
+    /// Number of Raft log entries between snapshots [default: 50000]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     snapshot_every: Option<String>,
-    /// Directory into which this node writes a backup every so often; unset: none are written
+    /// Directory to which this node writes scheduled backups. Nodes may share a directory. `quorate init` and `quorate join` set
+    /// it; without it, the node writes no scheduled backups. Under systemd, a directory other than /var/lib/quorate/backup needs
+    /// `ReadWritePaths=`
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     backup_dir: Option<String>,
-    /// Time between two backups [default: 1h]
+    /// Interval between scheduled backups to --backup-dir [default: 1h]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     backup_every: Option<String>,
-    /// Backups of this node that are kept there, the newest [default: 24]
+    /// Number of its own backups that this node keeps in --backup-dir [default: 24]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     backup_keep: Option<String>,
-    /// Encrypt those backups with the key file
+    /// Encrypt the backups in --backup-dir with the key file
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     backup_encrypt: bool,
-    /// Also copy new image layers and volume backups, into `blobs` in that directory
+    /// With each scheduled backup, also copy new image layers and volume backups to `blobs` in --backup-dir
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     backup_blobs: bool,
-    /// How long stopped tasks can be described, an hour at least [default: 1h]
+    /// How long stopped tasks remain visible in the API. The minimum is 1h [default: 1h]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped_kept: Option<String>,
-    /// How far back calls may look, as far as --history-mib reaches [default: 24h]
+    /// How far back point-in-time reads (--at and `quorate diff`) can go. The history is shorter if it reaches --history-mib
+    /// first [default: 24h]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<String>,
-    /// Memory for that, in MiB of log entries [default: 32]
+    /// Memory for the history of point-in-time reads, in MiB of Raft log entries and their lists of changes [default: 32]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     history_mib: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     log: LogArgs,
-    /// End when this process, our parent, does
+    /// Exit when the parent process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     #[serde(skip)]
     pub(crate) die_with: Option<i32>,
@@ -240,7 +256,7 @@ pub(crate) async fn run(args: ServerArgs) -> Result<(), Failure> {
 pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failure> {
     log.start()?;
     let cannot_hold = |error| {
-        Failure::new(Exit::Config, "hold floating-address")
+        Failure::new(Exit::Config, "cannot hold floating-address")
             .because(error)
             .next("the node needs CAP_NET_ADMIN and CAP_NET_RAW")
     };
@@ -249,19 +265,19 @@ pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failu
         .map(FloatingAddress::open)
         .transpose()
         .map_err(cannot_hold)?;
-    // It does not depend on the cluster, so that the address stays while there is no quorum.
+    // The floating address does not depend on Raft, so that it stays up while there is no quorum.
     let holding = async {
         match floating {
             Some(floating) => floating.run().await,
             None => std::future::pending().await,
         }
     };
-    let running = supervised(async move |told, mut turns| {
-        Box::pin(quorate_server::run(config, told, || turns.turn())).await
+    let running = supervised(async move |shutdown, mut watchdog| {
+        Box::pin(quorate_server::run(config, shutdown, || watchdog.turn())).await
     });
     let result = tokio::select! {
         result = running => result?,
         Err(error) = holding => return Err(cannot_hold(error)),
     };
-    result.map_err(|error| Failure::with_code(error.exit_code(), "the node ends").because(error))
+    result.map_err(|error| Failure::with_code(error.exit_code(), "the node stopped").because(error))
 }

@@ -26,15 +26,15 @@ use crate::render::print;
 use crate::settings::{Given, Role, load};
 use crate::unit::{self, Unit};
 
-/// A node that is alone elects itself in about a second.
+/// The timeout for creating the cluster. A single node elects itself in about a second.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
 pub(crate) struct JoinArgs {
-    /// What `quorate init` or `quorate token create` printed
+    /// Join token from `quorate init` or `quorate token create`
     token: String,
-    /// Flags of `quorate server` or `quorate agent`, by the token's role
+    /// Settings for this machine: flags of `quorate server` with a node token, or flags of `quorate agent` with an agent token
     #[arg(
         trailing_var_arg = true,
         allow_hyphen_values = true,
@@ -77,17 +77,17 @@ fn parse_flags<T: Args + FromArgMatches>(name: &'static str, flags: &[String]) -
 pub(super) struct Setup<C> {
     config: C,
     log: LogSettings,
-    /// What flags and variables say, to be written to the file.
+    /// The settings from flags and variables, to be written to the file.
     given: Table,
     file: Option<PathBuf>,
-    /// systemd runs it, with the package's settings file.
+    /// Whether the process runs as a systemd unit with the package's settings file.
     is_packaged: bool,
-    /// Nobody has named the node's address, so the node follows its machine.
+    /// Whether the node follows changes of its machine's address, because the user gave no address.
     pub(super) follows_address: bool,
 }
 
 impl<C: DeserializeOwned> Setup<C> {
-    /// The unit cannot write to another data directory or read another file, so with `--data-dir` or `--config` it is not used.
+    /// Loads the settings. With `--data-dir` or `--config` the systemd unit is not used, because it cannot access other paths.
     fn load(
         role: &Role,
         unit: &Unit,
@@ -143,7 +143,7 @@ impl<C: DeserializeOwned> Setup<C> {
 }
 
 impl Setup<Config> {
-    /// Unlike `quorate server`, it listens on all addresses by default.
+    /// Loads a node's settings. Unlike with `quorate server`, the node listens on all addresses by default.
     fn of_node(args: &ServerArgs) -> Result<Self, Failure> {
         let mut setup = Self::load(&server::ROLE, &Unit::SERVER, args, args.config.clone())?;
         setup.follows_address = setup.config.advertise.is_none();
@@ -212,7 +212,7 @@ impl Setup<Config> {
         }
     }
 
-    /// Writes the settings with what was found out, and starts the unit. Returns how it runs.
+    /// Writes the settings, including detected values, and starts the unit. Returns a sentence that tells the user how the node runs.
     fn install(&mut self) -> Result<String, Failure> {
         let default_backups = match self.is_packaged {
             true => unit::packaged_backups(),
@@ -274,7 +274,7 @@ impl Setup<Config> {
         let restore = match self.is_packaged && settings.is_some_and(|it| !it.contains_key("peer"))
         {
             true => format!(
-                "an earlier installation left this directory, and its settings are gone. Copy {} from another node, and remove any address of that other machine from the copy. Then ",
+                "an earlier installation left this directory, and its settings are gone. To restore the settings, copy {} from another node, and remove that other machine's addresses from the copy. After that, ",
                 file.display()
             ),
             false => String::new(),
@@ -287,7 +287,7 @@ impl Setup<Config> {
             ),
         )
         .next(format!(
-            "{restore}start that node ({start}), or use an empty data directory"
+            "{restore}to run this machine as node {node} again, run `{start}`. To set up a new node instead, use an empty data directory"
         ))
     }
 }
@@ -346,7 +346,7 @@ fn confirm_beside_agent() -> Result<(), Failure> {
     }
 }
 
-/// Says what would cost this machine's tasks later.
+/// Warns about problems with Docker or the firewall that would later break this machine's tasks.
 async fn warn_about_engine(config: &quorate_agent::Config) {
     if config.runtime == quorate_agent::RuntimeChoice::Process {
         return;
@@ -423,7 +423,7 @@ async fn announce(config: Config, running: String) -> Result<(), Failure> {
             Exit::WaitTimedOut,
             "the node has not founded its cluster within a minute",
         )
-        .next("its log says why")
+        .next("look for the cause in the node's log")
     };
     let tokens = timeout(FOUNDING_TIMEOUT, founded).await.map_err(late)?;
     let access = match config.access_key.is_empty() {
@@ -471,7 +471,7 @@ pub(crate) async fn join_as_node(token: JoinToken, args: ServerArgs) -> Result<(
     }
 }
 
-/// An agent that runs here already is restarted. It keeps its instance and its tasks.
+/// Joins this machine as an agent. If an agent already runs here, it is restarted, and keeps its instance and its tasks.
 pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(), Failure> {
     let mut setup = Setup::<quorate_agent::Config>::load(
         &agent::ROLE,

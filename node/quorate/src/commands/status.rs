@@ -8,10 +8,10 @@ use crate::failure::{Exit, Failure};
 use crate::render::{row, show_text, table};
 use crate::response::Typed;
 
-/// Items that the table shows. JSON has more.
+/// The most attention items that the table shows. JSON output has more.
 const ITEMS_SHOWN: usize = 50;
 
-/// Nodes come from any node that answers; clusters need a leader.
+/// Prints the status. Any reachable node can list the nodes, but listing clusters needs a leader.
 pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     let nodes = node::nodes(&client).await?;
@@ -50,13 +50,13 @@ pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Fai
         node::nodes_table(&nodes),
         cluster::clusters_table(&clusters)
     );
-    let mut whole = nodes.json;
-    (whole["clusters"], whole["security"], whole["attention"]) = (
+    let mut report = nodes.json;
+    (report["clusters"], report["security"], report["attention"]) = (
         json!(clusters),
         json!(security),
         json!(attention.as_ref().ok()),
     );
-    show_text(client_args.output, &whole, &text)?;
+    show_text(client_args.output, &report, &text)?;
     if !check {
         return Ok(());
     }

@@ -12,32 +12,32 @@ use crate::render::{row, show, table, time};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token, and print the line to run on the new machine
+    /// Create a join token, and print the command to run on the new machine
     Create {
-        /// What the machine becomes
+        /// Role of the joining machine: an agent runs tasks, and a node is a member of the control plane
         #[arg(long, value_enum, default_value = "agent")]
         role: Role,
-        /// The cluster of an agent [default: default]
+        /// ECS cluster that an agent joins [default: default]
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
-        /// The node that leaves once the new one has caught up; it may be dead
+        /// Id of a node to remove once the new node has caught up. The old node may be down
         #[arg(long, value_name = "NODE")]
         replaces: Option<u64>,
         /// How long the token can be used
         #[arg(long, value_name = "SPAN", default_value = "1h")]
         ttl: Span,
-        /// How many machines can join with it
+        /// Number of machines that can join with the token
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
-        /// Let its agents make themselves ingress instances [default: only in the cluster default]
+        /// Allow agents that join with the token to serve load balancers [default: allowed only in the cluster `default`]
         #[arg(long)]
         ingress: bool,
     },
     /// List the tokens, without their secrets
     Ls,
-    /// Let no more machines join with a token; those that have joined stay
+    /// Revoke a token. Machines that have already joined stay in the cluster
     Revoke {
-        /// Its id, as `ls` shows it, or the whole token
+        /// The token, or its id from `quorate token ls`
         token: String,
     },
 }
@@ -87,7 +87,7 @@ pub(crate) async fn run(command: TokenCommand, client_args: &ClientArgs) -> Resu
     }
 }
 
-/// A comment and a command, for a shell.
+/// Renders the `quorate join` command, after a shell comment that explains it.
 pub(crate) fn join_line(token: &admin::JoinToken) -> String {
     let becomes = match &token.cluster {
         Some(cluster) => format!("an agent of the cluster {cluster}"),

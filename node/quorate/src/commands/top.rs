@@ -20,12 +20,12 @@ const MIB: f64 = 1_048_576.0;
 
 #[derive(Args, Debug)]
 pub(crate) struct TopArgs {
-    /// Only the tasks of this service
+    /// Show only the tasks of this service
     service: Option<String>,
-    /// Show one table in full. Without it, the ten busiest of each
+    /// Show only this table, with all its rows. By default, each table shows its ten busiest rows
     #[arg(long, value_enum)]
     by: Option<By>,
-    /// Print once, also on a terminal
+    /// Print once and exit, instead of refreshing in a terminal
     #[arg(long)]
     once: bool,
     /// Name or ARN of the cluster
@@ -103,7 +103,7 @@ fn render(usage: &admin::Usage, by: Option<By>) -> String {
     )
 }
 
-/// The busiest first. Percentages are of what tasks reserve, and for an instance of what it offers.
+/// Renders one table, sorted by CPU use. Percentages are relative to the tasks' reservations, or to an instance's capacity.
 fn table_by(usage: &admin::Usage, by: By, rows: usize) -> String {
     let (heads, key): (_, fn(&admin::TaskUsage) -> &String) = match by {
         By::Service => (["SERVICE", "TASKS"], |task| &task.service_name),

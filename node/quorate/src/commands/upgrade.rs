@@ -1,4 +1,4 @@
-//! `quorate upgrade`: the way to a new version of the program on all nodes.
+//! `quorate upgrade`: shows the versions of nodes and agents, and the order in which to restart them.
 
 use clap::Subcommand;
 use quorate_responses::admin;
@@ -8,10 +8,11 @@ use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{row, show, table};
 
-/// What can be done about upgrades.
+/// The subcommands for upgrades.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Say what nodes and agents run, which to restart next, and what holds the cluster's state back; changes nothing
+    /// Show the versions of nodes and agents, the order in which to restart the nodes, and which nodes block a newer state
+    /// format. Changes nothing
     Plan,
 }
 
@@ -61,7 +62,7 @@ fn nodes_table(plan: &admin::UpgradePlan) -> String {
     table(&heads, plan.nodes.iter().map(row))
 }
 
-/// The version comes last: scripts take every line that ends in a number for a node.
+/// Renders the agents' versions. The version is the last column, because scripts treat every line that ends in a number as a node.
 fn agents(plan: &admin::UpgradePlan) -> String {
     let versions = &plan.agents;
     if versions.is_empty() {
@@ -114,13 +115,14 @@ fn explanation(plan: &admin::UpgradePlan) -> String {
         .collect();
     let next = if !down.is_empty() {
         format!(
-            "First bring back {}: stop no other node before.",
+            "First bring back {}. Do not stop any other node until then.",
             names(&down)
         )
     } else if plan.is_under_way {
-        "Restart the others with the newest program, one at a time in this order.".to_owned()
+        "Restart the remaining nodes with the newest version, one at a time in this order."
+            .to_owned()
     } else {
-        "All run the same. To upgrade, restart them with the new program, one at a time in this order.".to_owned()
+        "All nodes run the same version. To upgrade, restart them with the new version, one at a time in this order.".to_owned()
     };
     format!(
         "{state}\n{next} After each, wait until its /readyz returns ok. A leader that gets SIGTERM transfers its leadership first.\n"
@@ -144,7 +146,7 @@ fn names(nodes: &[u64]) -> String {
     }
 }
 
-/// An older cluster would store what `up` asks for, and not apply it.
+/// Fails if the cluster is too old for `quorate up`. An older cluster would store the settings without applying them.
 pub(crate) async fn require_compose(client: &quorate_client::Client) -> Result<(), Failure> {
     use crate::response::Typed as _;
     const NEEDED: u32 = 15;
@@ -162,7 +164,7 @@ pub(crate) async fn require_compose(client: &quorate_client::Client) -> Result<(
             plan.state_version
         ),
     )
-    .next("upgrade the nodes (`quorate upgrade plan`), or use their version of this program"))
+    .next("upgrade the nodes (see `quorate upgrade plan`), or use the same version of `quorate` as the nodes"))
 }
 
 #[cfg(test)]
@@ -192,9 +194,9 @@ NODE  VERSION  KNOWS STATE  LEADS  REACHABLE  RESTART
             words.contains("gets version 2 when nodes 1 and 3 run a program that knows it"),
             "{words}"
         );
-        assert!(words.contains("Restart the others"), "{words}");
+        assert!(words.contains("Restart the remaining nodes"), "{words}");
         plan["nodes"][2]["reachable"] = json!(false);
-        assert!(explanation(&example(plan.clone())).contains("First bring back node 3:"));
+        assert!(explanation(&example(plan.clone())).contains("First bring back node 3."));
     }
 
     #[test]
@@ -202,6 +204,6 @@ NODE  VERSION  KNOWS STATE  LEADS  REACHABLE  RESTART
         let plan = json!({"stateVersion": 1, "possibleStateVersion": 1, "heldBackBy": [], "isUnderWay": false, "restart": [2, 1],
             "nodes": [node(1, 1), node(2, 1)]});
         let words = explanation(&example(plan));
-        assert!(words.starts_with("The cluster's state has version 1, the newest that any node knows.\nAll run the same."), "{words}");
+        assert!(words.starts_with("The cluster's state has version 1, the newest that any node knows.\nAll nodes run the same version."), "{words}");
     }
 }

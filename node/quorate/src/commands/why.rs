@@ -1,4 +1,4 @@
-//! `quorate why`: why a task is where it is, or where the next task of a service goes; a row for each instance.
+//! `quorate why`: explains the placement of a task, or of a service's next task, with a row for each instance.
 
 use clap::Args;
 use quorate_client::Client;
@@ -26,15 +26,9 @@ pub(crate) async fn run(args: &WhyArgs, client_args: &ClientArgs) -> Result<(), 
     let client = client_args.access.client()?;
     let what = subject(&client, args).await?;
     let (member, next) = if is_task(&what) {
-        (
-            "task",
-            "`quorate task ls --status all` shows the tasks there are",
-        )
+        ("task", "`quorate task ls --status all` lists the tasks")
     } else {
-        (
-            "service",
-            "`quorate service ls` shows the services there are",
-        )
+        ("service", "`quorate service ls` lists the services")
     };
     let mut body = json!({"cluster": args.cluster});
     body[member] = json!(what);
@@ -51,7 +45,7 @@ pub(crate) async fn run(args: &WhyArgs, client_args: &ClientArgs) -> Result<(), 
     show(client_args.output, &answer, explanation)
 }
 
-/// The argument, with the prefix of a task's id completed. A service of that name wins.
+/// Expands the argument if it is a task id prefix. A service with that name takes precedence.
 async fn subject(client: &Client, args: &WhyArgs) -> Result<String, Failure> {
     if !Kind::Task.is_prefix(&args.what) {
         return Ok(args.what.clone());
@@ -142,7 +136,7 @@ fn rules(answer: &admin::Placement) -> String {
     out
 }
 
-/// In the order in which they come: the best first. A score stands in the order in which it is compared.
+/// Renders the instances in the response's order, best first. The score columns are in the order in which placement compares them.
 fn instances_table(answer: &admin::Placement) -> String {
     let best = answer.chosen.as_ref().map(|it| &it.container_instance_arn);
     let row = |instance: &admin::Candidate| {

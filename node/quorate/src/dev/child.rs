@@ -22,26 +22,26 @@ use crate::render::print;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// A child that lived this long did not die of its start; its next pause is the shortest again.
+/// A child that ran this long has started successfully, so its restart backoff is reset.
 const STEADY: Duration = Duration::from_secs(20);
 
-/// How long a child may close after SIGTERM: a node hands over and flushes, an agent reports, each in well under a second.
+/// The time between SIGTERM and SIGKILL. A node's leadership transfer and flush, and an agent's last report, take well under a second.
 const CLOSING: Duration = Duration::from_secs(10);
 
-/// Exit codes that starting again cannot mend: usage, settings, data directory, disk, port.
-const HOPELESS: [i32; 5] = [2, 64, 73, 74, 98];
+/// Exit codes of errors that a restart cannot fix: usage, settings, data directory, disk and port.
+const FATAL_EXIT_CODES: [i32; 5] = [2, 64, 73, 74, 98];
 
 /// How much of a log is shown when its process cannot run.
 const LOG_LINES_SHOWN: usize = 5;
 
-/// Processes that end together.
+/// Supervised processes that are stopped together.
 pub(crate) struct Group {
     members: Vec<RunningMember>,
     stop: CancellationToken,
-    keepers: JoinSet<Result<(), Failure>>,
+    supervisors: JoinSet<Result<(), Failure>>,
 }
 
-/// A member and the process it is now.
+/// A cluster member with its current process id.
 #[derive(Clone)]
 pub(crate) struct RunningMember {
     pub(crate) member: Member,
@@ -61,17 +61,17 @@ impl Group {
         let mut group = Self {
             members: Vec::new(),
             stop: CancellationToken::new(),
-            keepers: JoinSet::new(),
+            supervisors: JoinSet::new(),
         };
         for member in members {
             let (pid_sender, pid) = watch::channel(None);
-            let keeper = Keeper {
+            let supervisor = Supervisor {
                 program: program.to_owned(),
                 member: member.clone(),
                 pid: pid_sender,
                 stop: group.stop.clone(),
             };
-            group.keepers.spawn(keeper.run());
+            group.supervisors.spawn(supervisor.run());
             group.members.push(RunningMember { member, pid });
         }
         group
@@ -82,55 +82,56 @@ impl Group {
         self.members.clone()
     }
 
-    /// Waits until a member cannot be kept running, and says why.
-    pub(crate) async fn given_up(&mut self) -> Failure {
+    /// Waits until a member fails permanently, and returns the error.
+    pub(crate) async fn wait_for_failure(&mut self) -> Failure {
         loop {
-            match self.keepers.join_next().await {
+            match self.supervisors.join_next().await {
                 Some(Ok(Err(failure))) => return failure,
                 Some(Ok(Ok(()))) => {}
                 Some(Err(panicked)) => {
-                    return Failure::new(Exit::Failed, "keep a process running").because(panicked);
+                    return Failure::new(Exit::Failed, "the supervisor of a child process failed")
+                        .because(panicked);
                 }
                 None => std::future::pending().await,
             }
         }
     }
 
-    /// Ends every member in order, or by force once its time is over.
+    /// Stops every member with SIGTERM, and with SIGKILL after a timeout.
     pub(crate) async fn end(&mut self) {
         self.stop.cancel();
-        // A keeper that had given up has no process any more.
-        while self.keepers.join_next().await.is_some() {}
+        // Errors are ignored: a supervisor that has failed has no process left to stop.
+        while self.supervisors.join_next().await.is_some() {}
     }
 }
 
-struct Keeper {
+struct Supervisor {
     program: PathBuf,
     member: Member,
     pid: watch::Sender<Option<u32>>,
     stop: CancellationToken,
 }
 
-impl Keeper {
+impl Supervisor {
     async fn run(self) -> Result<(), Failure> {
         let Member { name, log, .. } = &self.member;
         let mut pause = PAUSE_MIN;
         loop {
             let mut child = self.spawn().map_err(|error| {
-                Failure::new(Exit::Failed, format!("start {name}")).because(error)
+                Failure::new(Exit::Failed, format!("cannot start {name}")).because(error)
             })?;
             let pid = child.id();
             self.pid.send_replace(pid);
-            let born = Instant::now();
+            let started_at = Instant::now();
             let status = tokio::select! {
-                ended = child.wait() => ended.map_err(|error| Failure::new(Exit::Failed, format!("wait for {name}")).because(error))?,
+                ended = child.wait() => ended.map_err(|error| Failure::new(Exit::Failed, format!("cannot wait for {name}")).because(error))?,
                 () = self.stop.cancelled() => { close(&mut child).await; return Ok(()) }
             };
             self.pid.send_replace(None);
-            if let Some(code) = status.code().filter(|code| HOPELESS.contains(code)) {
-                return Err(self.hopeless(code));
+            if let Some(code) = status.code().filter(|code| FATAL_EXIT_CODES.contains(code)) {
+                return Err(self.fatal_failure(code));
             }
-            if born.elapsed() >= STEADY {
+            if started_at.elapsed() >= STEADY {
                 pause = PAUSE_MIN;
             }
             let pid = pid.map_or_else(|| "?".to_owned(), |pid| pid.to_string());
@@ -146,7 +147,7 @@ impl Keeper {
         }
     }
 
-    /// The process, in a group of its own so that Ctrl-C reaches only us, and bound to our life.
+    /// Spawns the child in its own process group, so that Ctrl-C reaches only the parent. The child exits if the parent dies.
     fn spawn(&self) -> io::Result<Child> {
         let log = OpenOptions::new()
             .create(true)
@@ -170,7 +171,7 @@ impl Keeper {
             .spawn()
     }
 
-    fn hopeless(&self, code: i32) -> Failure {
+    fn fatal_failure(&self, code: i32) -> Failure {
         let Member { name, log, .. } = &self.member;
         let text = std::fs::read_to_string(log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -189,7 +190,7 @@ async fn close(child: &mut Child) {
         .id()
         .and_then(|id| i32::try_from(id).ok())
         .and_then(Pid::from_raw);
-    // Without an id it has been waited for already; if the signal fails, it is just gone.
+    // A child without an id has already been reaped. If the signal fails, the child has already exited.
     let _gone = pid.map(|pid| kill_process(pid, Signal::TERM));
     if timeout(CLOSING, child.wait()).await.is_err() {
         let _gone = child.kill().await;
@@ -258,7 +259,7 @@ mod tests {
     async fn a_child_that_cannot_start_is_given_up_with_its_last_output() {
         let directory = tempfile::tempdir().unwrap();
         let (program, member) = shell(directory.path(), "echo the port is taken; exit 98");
-        let failure = Group::start(&program, [member]).given_up().await;
+        let failure = Group::start(&program, [member]).wait_for_failure().await;
         assert!(
             failure.code == 98 && failure.to_string().contains("the port is taken"),
             "{failure}"

@@ -1,4 +1,4 @@
-//! A cluster under `quorate dev` from outside: is it ready, and make it stop its tasks.
+//! The API calls with which `quorate dev` prepares its cluster, waits until it is ready, and stops its tasks.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use crate::response::{Typed, list_all};
 /// The cluster that agents join and tasks run in.
 pub(crate) const CLUSTER: &str = "default";
 
-/// Reads of a cluster that is not ready yet fail fast; there is no reason to ask less often.
+/// The poll interval can be short, because reads fail fast while the cluster is not ready.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
-/// No call may hold up the end of `dev`, not even while there is no leader.
+/// The call timeout is short, so that no call delays the shutdown, even without a leader.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
-/// Longer than the 30 seconds that a task has by default to heed SIGTERM.
+/// The timeout for stopping tasks. It exceeds a task's default stop timeout of 30 seconds.
 const STOP_LIMIT: Duration = Duration::from_secs(35);
 
 const TOKEN_USES: u32 = 1000;
@@ -45,13 +45,13 @@ pub(crate) fn client(layout: &Layout) -> Result<Client, Failure> {
     Ok(Client::new(config)?)
 }
 
-/// Waits until there is a leader and every node is there, and returns a token for the agents.
+/// Waits until there is a leader and every node is reachable, and returns a join token for the agents.
 pub(crate) async fn agent_token(client: &Client, layout: &Layout) -> Result<String, Failure> {
     until_nodes(client, layout).await?;
     make_default(client).await?;
-    // An agent uses it again when its instance is deregistered.
+    // The token has many uses, because an agent joins again when its instance is deregistered.
     let input = json!({"role": "agent", "uses": TOKEN_USES, "ttlSeconds": TOKEN_TTL_S});
-    // It is refused until the nodes have agreed on their version.
+    // CreateJoinToken is rejected until the nodes have agreed on their version.
     let made = until(async || {
         Ok(client
             .call_quorate("CreateJoinToken", input.clone())
@@ -87,7 +87,7 @@ async fn until_nodes(client: &Client, layout: &Layout) -> Result<admin::NodeList
     .await
 }
 
-/// Waits until every node and agent is there, and returns the nodes.
+/// Waits until every node is reachable and every agent is connected, and returns the nodes.
 pub(crate) async fn until_ready(
     client: &Client,
     layout: &Layout,
@@ -121,7 +121,7 @@ pub(crate) async fn describe_network(client: &Client) -> Result<String, Failure>
     })
 }
 
-/// Creates the cluster if it is missing, and attaches FARGATE, which deployment tools launch by default, unless its providers were set.
+/// Creates the default cluster if needed. If it has no capacity providers, attaches FARGATE, which deployment tools use by default.
 async fn make_default(client: &Client) -> Result<(), Failure> {
     let made: ecs::CreateClusterResponse = client
         .call("CreateCluster", json!({"clusterName": CLUSTER}))
@@ -141,7 +141,7 @@ fn all_there(nodes: &admin::NodeList, layout: &Layout) -> bool {
     nodes.leader().is_some() && reachable == layout.nodes.len()
 }
 
-/// Asks until there is an answer; the caller sets the limit.
+/// Polls until `ask` returns a value. The caller must apply a timeout.
 pub(super) async fn until<T>(
     mut ask: impl AsyncFnMut() -> Result<Option<T>, Failure>,
 ) -> Result<T, Failure> {
@@ -153,7 +153,7 @@ pub(super) async fn until<T>(
     }
 }
 
-/// Stops every task of every cluster and waits for them; gives how many there were.
+/// Stops every task of every cluster, waits until they have stopped, and returns their number.
 pub(crate) async fn stop_tasks(client: &Client) -> Result<usize, Failure> {
     let clusters = cluster::describe_all(client).await?;
     let mut stopped = 0;

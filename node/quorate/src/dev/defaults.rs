@@ -3,16 +3,16 @@
 /// The API port of the first node; its peer and health ports follow.
 pub(crate) const BASE_PORT: u16 = 6570;
 
-/// Ports from one node to the next.
+/// The distance between the ports of consecutive nodes.
 pub(crate) const PORTS_PER_NODE: u16 = 10;
-/// From the base port: where the proxies' metrics are, and the sample's load balancer.
+/// Offsets from the base port, for the proxies' metrics and for the sample's load balancer.
 pub(crate) const PROXY_METRICS_OFFSET: u16 = 6;
 pub(crate) const SAMPLE_OFFSET: u16 = 8;
 
-/// How many nodes there are; with three, one may die.
+/// The default number of nodes. Three nodes tolerate one failure.
 pub(crate) const NODES: u16 = 3;
 
-/// How many agents there are; with two, placement has something to choose.
+/// The default number of agents. With two agents, placement has a choice.
 pub(crate) const AGENTS: u16 = 2;
 
 /// Host ports for tasks, shared out among the agents: above those that the kernel gives to outgoing connections.
@@ -24,7 +24,7 @@ pub(crate) const SECRET_ACCESS_KEY: &str = "quorate-dev-secret-not-for-productio
 
 pub(crate) const REGION: &str = "us-east-1";
 
-/// Where node `number` (from 1) of a dev with this base port serves the API.
+/// The API URL of node `number`, counted from 1.
 pub(crate) fn endpoint(base_port: u16, number: u16) -> String {
     format!(
         "http://127.0.0.1:{}",

@@ -10,16 +10,16 @@ use bytes::Bytes;
 
 use crate::failure::{Exit, Failure};
 
-/// Where the executable lies in the image.
+/// The executable's path in the image.
 const PROGRAM: &str = "usr/bin/quorate";
 
-/// Where an executable looks for its loader: one of these, by the architecture. The loader is put into both.
+/// The directories in which the dynamic loader is expected, depending on the architecture. The loader is copied to both.
 const LOADER_DIRECTORIES: [&str; 2] = ["lib", "lib64"];
 
-/// The tar file.
+/// Builds the image's file system as a tar archive.
 pub(crate) fn of(program: &Path) -> Result<Bytes, Failure> {
     let failed = |what: &Path| {
-        let what = format!("read {} for the sample's image", what.display());
+        let what = format!("cannot read {} for the sample's image", what.display());
         move |error: io::Error| Failure::new(Exit::Failed, what).because(error)
     };
     let maps = Path::new("/proc/self/maps");
@@ -77,7 +77,7 @@ fn libraries(maps: &str, program: &Path) -> BTreeSet<PathBuf> {
     paths.filter(is_library).collect()
 }
 
-/// One regular file, readable and executable by all.
+/// Appends a regular file that everyone can read and execute.
 fn append(tar: &mut tar::Builder<Vec<u8>>, name: &str, content: &[u8]) -> io::Result<()> {
     let mut header = tar::Header::new_gnu();
     header.set_mode(0o755);

@@ -1,4 +1,4 @@
-//! What runs where: names, arguments, ports, directories and logs of every process. Pure; nothing is started here.
+//! Computes the name, arguments, ports, directory and log file of every process of `quorate dev`. Nothing is started here.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::defaults;
 use crate::failure::{Exit, Failure};
 
-/// The secret that all nodes share, in the directory of all.
+/// The name of the key file that all nodes share, in the top-level data directory.
 pub(crate) const KEY_FILE: &str = "secret.key";
 
 /// One process of the cluster.
@@ -79,7 +79,7 @@ impl Layout {
                 ("--task-network-range", task_network_range(base_port)),
                 ("--key-file", key_file.display().to_string()),
             ];
-            // By variable, as it should be everywhere: arguments are there for all to see.
+            // The key is passed in a variable, because every user can see a process's arguments.
             let pair = format!(
                 "{}:{}",
                 defaults::ACCESS_KEY_ID,
@@ -120,12 +120,12 @@ impl Layout {
                     Failure::new(
                         Exit::PortTaken,
                         format!(
-                            "{address}, the {flag} address of {}, cannot be had",
+                            "cannot listen on {address}, the {flag} address of {}",
                             node.member.name
                         ),
                     )
                     .because(error)
-                    .next("if another `quorate dev` runs, end it; else choose another --base-port")
+                    .next("if another `quorate dev` is running, stop it. Otherwise choose another --base-port")
                 })?;
             }
         }
@@ -158,7 +158,7 @@ fn agent_member(
             ),
         ),
     ];
-    // They share this machine, and a GPU has one owner.
+    // Only the first agent gets the GPUs, because agents on one machine must not share a GPU.
     let no_gpus = ("QUORATE_AGENT_GPUS".to_owned(), "[]".to_owned());
     let variables = Vec::from_iter((number > 1).then_some(no_gpus));
     let log = directory.join(format!("agent-{number}.log"));
@@ -171,12 +171,12 @@ fn agent_member(
     }
 }
 
-/// It is not the default range and follows from the port, so that several clusters can share this machine.
+/// Derives the task network's range from the base port, avoiding the default range, so that several clusters can share this machine.
 fn task_network_range(base_port: u16) -> String {
     format!("10.{}.0.0/19", 100 + base_port / 10 % 100)
 }
 
-/// The share of agent `number`: agents on one machine must not give out the same ports.
+/// The dynamic port range of agent `number`. The ranges of agents on one machine must not overlap.
 fn dynamic_ports(number: u16, agents: u16) -> String {
     let (first, last) = defaults::DYNAMIC_PORTS;
     let share = (last - first + 1) / agents;

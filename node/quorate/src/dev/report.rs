@@ -10,7 +10,7 @@ use super::layout::Layout;
 use super::runtime::Chosen;
 use crate::render::table;
 
-/// Everything there is to say.
+/// The data for the startup report.
 pub(crate) struct Report<'a> {
     pub(crate) layout: &'a Layout,
     pub(crate) nodes: &'a [RunningMember],

@@ -1,4 +1,4 @@
-//! Which runtime the agents of `quorate dev` use, and what is left of it at the end.
+//! Chooses the container runtime for the agents of `quorate dev`, and removes their containers on exit.
 //!
 //! `docker` and `process` are used as given. `auto` takes Docker if an engine answers and accepts the sample's image, which is built from this
 //! executable and its loaded libraries; otherwise it takes processes, and prints the reason.
@@ -16,18 +16,18 @@ use crate::failure::Failure;
 pub(crate) struct Chosen {
     is_docker: bool,
     pub(crate) why: String,
-    /// The sample's image was made, and is removed at the end.
+    /// Whether the sample's image was imported, and so must be removed on exit.
     has_image: bool,
 }
 
 impl Chosen {
-    /// As `--runtime` of an agent names it.
+    /// The value for an agent's `--runtime`.
     pub(crate) fn name(&self) -> &'static str {
         if self.is_docker { "docker" } else { "process" }
     }
 }
 
-/// Chooses, and makes the sample's image where Docker is chosen and the sample is wanted.
+/// Chooses the runtime. With Docker and `with_sample`, also imports the sample's image.
 pub(crate) async fn choose(
     wanted: RuntimeChoice,
     program: &Path,
@@ -56,7 +56,7 @@ pub(crate) async fn choose(
         }),
         Err(failure) if wanted == RuntimeChoice::Auto => {
             let why = format!(
-                "{}, but cannot have the sample's image: {failure}",
+                "{}, but the sample's image could not be imported: {failure}",
                 detected.why
             );
             Ok(Chosen {
@@ -77,7 +77,7 @@ async fn make_image(program: &Path) -> Result<(), Failure> {
         .map_err(agent_failure)
 }
 
-/// Kills and removes whatever the agents, which have ended, still had; then the sample's image.
+/// Kills and removes whatever the stopped agents left behind, and then removes the sample's image.
 pub(crate) async fn clear(chosen: &Chosen, layout: &Layout) -> Result<(), Failure> {
     let runtime = if chosen.is_docker {
         RuntimeChoice::Docker

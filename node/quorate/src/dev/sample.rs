@@ -22,7 +22,7 @@ pub(crate) const IMAGE: &str = "quorate/sample-app";
 
 const TASKS: usize = 3;
 
-/// The port in the container; the host's is chosen by the placement.
+/// The container port. Placement chooses the host port.
 pub(crate) const CONTAINER_PORT: u16 = 8080;
 
 /// A first start may have to read the whole executable from disk.
@@ -126,8 +126,8 @@ async fn start(client: &Client) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// No entry point and no command: the process runtime takes this image for its own executable, and for Docker the
-/// image says what to run. The port is heard from `PORT`, or is 8080 where the network is the container's own.
+/// The sample's task definition. It needs no command: the process runtime maps this image to its own executable, and for Docker
+/// the image has an entry point. The sample listens on `PORT`, or on 8080 in a container with its own network.
 fn definition() -> Value {
     json!({
         "family": FAMILY,

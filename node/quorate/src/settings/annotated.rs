@@ -1,4 +1,4 @@
-//! The annotated files in `deploy/` list exactly the existing settings, with their real defaults.
+//! Tests that the settings templates in `deploy/` list exactly the existing settings, with their real defaults.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ fn the_agent_s_file_lists_every_setting() {
     annotated(&agent::ROLE, "agent.toml", &packaged);
 }
 
-/// Holds a file of `deploy/` against the settings of a role, and gives what it says with every setting in force.
+/// Checks a template against a role's settings. Returns the configuration that results from uncommenting every setting.
 fn annotated<C: Serialize + DeserializeOwned>(role: &Role, name: &str, packaged: &C) -> C {
     let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
     let text = fs::read_to_string(place.join(name)).unwrap();
@@ -39,9 +39,9 @@ fn annotated<C: Serialize + DeserializeOwned>(role: &Role, name: &str, packaged:
     assert_eq!(table(&shipped), table(packaged), "{name}, as it is");
     assert_eq!(log, LogSettings::default(), "{name}, as it is");
 
-    let full = in_force(&text);
-    let said: Table = full.parse().unwrap();
-    let keys: BTreeSet<&str> = said.keys().map(String::as_str).collect();
+    let full = uncommented(&text);
+    let parsed: Table = full.parse().unwrap();
+    let keys: BTreeSet<&str> = parsed.keys().map(String::as_str).collect();
     let known: BTreeSet<&str> = known::<C>()
         .iter()
         .copied()
@@ -53,16 +53,16 @@ fn annotated<C: Serialize + DeserializeOwned>(role: &Role, name: &str, packaged:
     );
     let (config, log) = load_text::<C>(role, &full);
     assert_eq!(log.log.as_deref(), Some(FILTER_DEFAULT), "log in {name}");
-    // What has no value unless set is shown by an example.
-    let (config_said, defaults) = (table(&config), table(packaged));
+    // Settings without a default are skipped, because the template shows an example for them.
+    let (configured, defaults) = (table(&config), table(packaged));
     for (key, default) in defaults.iter().filter(|(_, default)| !is_empty(default)) {
-        assert_eq!(config_said.get(key), Some(default), "{key} in {name}");
+        assert_eq!(configured.get(key), Some(default), "{key} in {name}");
     }
     config
 }
 
-/// A setting that is not in force has a `#` and no space before it; a remark has both.
-fn in_force(text: &str) -> String {
+/// Uncomments the settings. A commented-out setting has no space after its `#`, unlike an ordinary comment.
+fn uncommented(text: &str) -> String {
     let is_setting = |line: &&str| line.starts_with(|first: char| first.is_ascii_lowercase());
     let lines = text
         .lines()
@@ -80,7 +80,7 @@ fn load_text<C: DeserializeOwned>(role: &Role, text: &str) -> (C, LogSettings) {
     load(role, given, |_: &C| Ok(())).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// The keys that a configuration takes: it lists them when it refuses another.
+/// Returns the keys that `C` accepts, taken from its error for an unknown key.
 fn known<C: DeserializeOwned>() -> &'static [&'static str] {
     let stranger = Figment::from(Layer {
         name: FLAGS.to_owned(),

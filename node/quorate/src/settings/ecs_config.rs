@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::SettingsError;
 use crate::input_file;
 
-/// Features that an agent always has. `true` asks for nothing.
+/// Features that Quorate's agent always has, so the value `true` needs no translation.
 const ALWAYS_ON: [&str; 5] = [
     "ECS_ENABLE_TASK_IAM_ROLE",
     "ECS_ENABLE_TASK_IAM_ROLE_NETWORK_HOST",
@@ -25,7 +25,7 @@ pub(crate) struct EcsConfig {
     pub(crate) ignored: Vec<String>,
 }
 
-/// A variable wins over the file, which need not exist at its default path.
+/// Reads the file and the `ECS_*` variables, which override the file. A missing file is an error unless `path` is the default.
 pub(crate) fn read(
     path: &Path,
     variables: &[(String, String)],
@@ -86,7 +86,7 @@ pub(crate) fn read(
     Ok(EcsConfig { settings, ignored })
 }
 
-/// Returns whether the setting has a counterpart.
+/// Adds Quorate's equivalent of one setting to `settings`. Returns false if there is no equivalent.
 fn translate(name: &str, text: &str, settings: &mut Map<String, Value>) -> Result<bool, String> {
     let json = |example: &str| {
         serde_json::from_str::<Value>(text).map_err(|_| format!("expected JSON such as {example}"))

@@ -18,13 +18,14 @@ pub(crate) use shape::Shape;
 
 use crate::logging::LogSettings;
 
-/// A guess is made only if this alike (1.0 is equal): "lost-afer" is 0.98 like "lost-after", strangers are below 0.7.
-const ALIKE_MIN: f64 = 0.8;
+/// The minimum similarity for a "did you mean" hint (1.0 is equal). "lost-afer" scores 0.98 against "lost-after", and unrelated
+/// names score below 0.7.
+const SIMILARITY_MIN: f64 = 0.8;
 
-/// A key that is more than a text, or whose flag is not `--` and its name.
+/// Describes a setting that is not a plain string, or whose flag differs from its name.
 pub(crate) struct Key {
     pub(crate) name: &'static str,
-    /// A flag that is given once per element is in the singular.
+    /// The flag, if it differs from the name. A repeatable flag is singular, such as `--gpu` for `gpus`.
     pub(crate) flag: Option<&'static str>,
     pub(crate) shape: Shape,
 }
@@ -47,15 +48,15 @@ impl Key {
     }
 }
 
-/// Which process is configured.
+/// Describes the settings of one kind of process: a node or an agent.
 pub(crate) struct Role {
-    /// Before every variable: `QUORATE_SERVER_`.
+    /// The prefix of the environment variables, such as `QUORATE_SERVER_`.
     pub(crate) prefix: &'static str,
-    /// Keys that are not listed are texts.
+    /// The settings that need special handling. All other settings are strings.
     pub(crate) keys: &'static [Key],
 }
 
-/// Everything that was given, not yet laid over each other.
+/// The sources of settings, before they are merged.
 #[derive(Clone, Default)]
 pub(crate) struct Given {
     /// Values that every other source overrides.
@@ -69,7 +70,7 @@ pub(crate) struct Given {
 }
 
 impl Given {
-    /// The flags of a clap structure that serializes to keys, and the variables of this process.
+    /// Collects the flags of a serializable clap struct, and the environment variables of this process.
     pub(crate) fn here(flags: &impl Serialize, file: Option<PathBuf>) -> Self {
         let flags = Value::serialize(flags).expect("flags are texts and lists of texts");
         let variables = std::env::vars_os().filter_map(|(name, value)| {
@@ -84,18 +85,18 @@ impl Given {
     }
 }
 
-/// What no single value can know: a key and what is wrong with it in view of the others.
-pub(crate) type Objection = (&'static str, String);
+/// An error from validating the settings together: the key, and what is wrong with its value.
+pub(crate) type ValidationError = (&'static str, String);
 
 /// An invalid setting, with its key and its source.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
-    #[error("read the configuration file {path}")]
+    #[error("cannot read the configuration file {path}")]
     Read {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// It does not quote the line, which may hold a secret.
+    /// A TOML syntax error. The message does not quote the line, which may hold a secret.
     #[error("{path} is not TOML: line {line}: {what}")]
     Syntax {
         path: PathBuf,
@@ -132,7 +133,7 @@ impl Provider for Layer {
     }
 }
 
-/// Settings whose values no error repeats.
+/// Settings whose values must never appear in an error message.
 const SECRET_KEYS: [&str; 6] = [
     "blob-s3-key",
     "join",
@@ -144,11 +145,11 @@ const SECRET_KEYS: [&str; 6] = [
 const FLAGS: &str = "flags";
 const VARIABLES: &str = "variables";
 
-/// The settings of a process of this role, and how it is to log. `check` looks at the settings as a whole.
+/// Merges the sources into the role's configuration and its logging settings. `check` validates the merged configuration.
 pub(crate) fn load<C: DeserializeOwned>(
     role: &Role,
     given: Given,
-    check: impl FnOnce(&C) -> Result<(), Objection>,
+    check: impl FnOnce(&C) -> Result<(), ValidationError>,
 ) -> Result<(C, LogSettings), SettingsError> {
     let file = role.file(&given);
     let mut layers = vec![role.layer("ecs.config".to_owned(), given.defaults)];
@@ -158,7 +159,7 @@ pub(crate) fn load<C: DeserializeOwned>(
     layers.push(role.variables_layer(&given.variables));
     layers.push(role.layer(FLAGS.to_owned(), given.flags));
 
-    // The log belongs to the process, not to the crate it runs; the keys that are about it are taken out.
+    // The logging keys are split off, because this binary sets up logging, and the server and agent crates do not know them.
     let (mut rest, mut log) = (Figment::new(), Figment::new());
     for mut layer in layers {
         let about_log: Dict = LogSettings::KEYS
@@ -189,7 +190,7 @@ impl Role {
             .or_else(|| self.config_variable(&given.variables))
     }
 
-    /// What variables and flags set, as a file would say it.
+    /// Returns the settings from variables and flags as a TOML table.
     pub(crate) fn as_toml(&self, given: &Given) -> toml::Table {
         let layers = [
             self.variables_layer(&given.variables),
@@ -253,7 +254,7 @@ impl Role {
         }
     }
 
-    /// Keys that are not known are texts; that they are not known is found out at the end.
+    /// Returns the key's type. An unknown key is treated as a string here, and rejected later during deserialization.
     fn shape(&self, key: &str) -> Shape {
         self.keys
             .iter()
@@ -287,7 +288,7 @@ impl Role {
         )
     }
 
-    /// Where a key is set, or could be.
+    /// Names the source that sets `key`, or all possible sources if the key is not set.
     fn place_in(&self, figment: &Figment, key: &str) -> String {
         match figment.find_metadata(key) {
             Some(found) => self.place(&found.name, key),
@@ -295,7 +296,7 @@ impl Role {
         }
     }
 
-    /// Where a value within a key is set. Which element of a list it is, the value itself tells better.
+    /// Names the source of a nested value. List indexes are omitted, because the value itself identifies the element better.
     fn place_at(&self, figment: &Figment, path: &[String]) -> String {
         let key = path.first().map(String::as_str).unwrap_or_default();
         let within = path
@@ -361,13 +362,13 @@ impl Role {
     }
 }
 
-/// The known name that is most like this one, if any is alike at all.
+/// Returns the known name that is most similar to `key`, if any is similar enough.
 fn nearest<'a>(key: &str, known: &[&'a str]) -> Option<&'a str> {
     let alike = |name: &&'a str| (strsim::jaro_winkler(key, name), *name);
     known
         .iter()
         .map(alike)
-        .filter(|(score, _)| *score >= ALIKE_MIN)
+        .filter(|(score, _)| *score >= SIMILARITY_MIN)
         .max_by(|a, b| a.0.total_cmp(&b.0))
         .map(|(_, name)| name)
 }

@@ -1,16 +1,16 @@
-//! How what was given becomes a value: flags and variables are texts, and a file may use texts as well.
+//! Converts settings from strings to typed values. Flags and variables are always strings, and a file may use strings too.
 
 use figment::value::{Dict, Num, Value};
 
-/// How the text of a flag or a variable becomes a value.
+/// The type to which a setting's string is converted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// As it is, even if it looks like a number: an account begins with zeros.
+    /// A string, even if it looks like a number. An account number can begin with zeros.
     Text,
     Number,
     /// `true` or `false`.
-    Truth,
-    /// Separated by commas. `[]` is none, as in a file.
+    Boolean,
+    /// Strings separated by commas. `[]` is the empty list, as in TOML.
     Texts,
     Numbers,
     /// `K=V`, separated by commas.
@@ -18,8 +18,7 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// A text or a list of texts, as flags and variables give them, in this shape; anything else as it is, so that a
-    /// file may use TOML's own types.
+    /// Converts a string or a list of strings to this type. Other values are unchanged, so that a file may use TOML's own types.
     pub(super) fn value(self, given: Value) -> Value {
         let texts = match &given {
             Value::String(_, text) => Some(vec![text.as_str()]),
@@ -36,7 +35,7 @@ impl Shape {
         };
         match self {
             Self::Text => Value::from(texts.join(",")),
-            Self::Truth => truth(texts.join(",").trim()),
+            Self::Boolean => boolean(texts.join(",").trim()),
             Self::Number => number(texts.join(",").trim()),
             Self::Texts => parts().map(Value::from).collect::<Vec<_>>().into(),
             Self::Numbers => parts().map(number).collect::<Vec<_>>().into(),
@@ -54,13 +53,13 @@ impl Shape {
     }
 }
 
-/// A truth, or the text as it is, which is then refused with the place it came from.
-fn truth(text: &str) -> Value {
+/// Parses a boolean. Invalid text is returned unchanged, so that deserialization rejects it and names its source.
+fn boolean(text: &str) -> Value {
     text.parse::<bool>()
         .map_or_else(|_| Value::from(text), Value::from)
 }
 
-/// A number, or the text as it is, which is then refused with the place it came from.
+/// Parses a number. Invalid text is returned unchanged, so that deserialization rejects it and names its source.
 fn number(text: &str) -> Value {
     text.parse::<u64>().map_or_else(
         |_| Value::from(text),

@@ -1,4 +1,4 @@
-//! Layers, shapes and refusals, with a configuration made up for the purpose.
+//! Tests the precedence, types and errors of settings, with a made-up configuration.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -67,7 +67,7 @@ fn loaded(
 
 fn refusal(flags: &[(&str, &str)], variables: &[(&str, &str)], file: &str) -> String {
     let text = loaded(flags, variables, file).unwrap_err().to_string();
-    // The directory is another one each time.
+    // The temporary directory differs in each run.
     let mut words: Vec<&str> = text.split(' ').collect();
     for word in &mut words {
         if word.contains("test.toml") {
@@ -227,6 +227,6 @@ fn a_file_that_is_none_or_no_toml_is_named() {
     let missing = load::<Config>(&ROLE, given, |_| Ok(())).unwrap_err();
     assert_eq!(
         missing.to_string(),
-        "read the configuration file nowhere.toml"
+        "cannot read the configuration file nowhere.toml"
     );
 }

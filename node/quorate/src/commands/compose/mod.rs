@@ -20,21 +20,21 @@ use quorate_compose::{Notes, Project, Selection, Sources};
 
 #[derive(Args, Debug)]
 pub(crate) struct ProjectArgs {
-    /// The Compose file [default: COMPOSE_FILE, or compose.yaml and compose.override.yaml here or above]
+    /// The Compose file [default: COMPOSE_FILE, or compose.yaml and compose.override.yaml in this directory or a parent]
     file: Option<PathBuf>,
-    /// A Compose file. Each overrides those before it (repeatable)
+    /// A Compose file (repeatable). Later files override earlier files
     #[arg(long = "file", short, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Where relative paths start [default: beside the first file]
+    /// Base directory for relative paths [default: the directory of the first Compose file]
     #[arg(long, value_name = "DIRECTORY")]
     project_directory: Option<PathBuf>,
-    /// The project's name [default: COMPOSE_PROJECT_NAME, the file's `name`, or its directory's]
+    /// Name of the project [default: COMPOSE_PROJECT_NAME, the file's `name`, or the directory's name]
     #[arg(long, short, value_name = "NAME")]
     project_name: Option<String>,
-    /// Variables for the file (repeatable) [default: .env beside it]
+    /// File with variables to substitute in the Compose file (repeatable) [default: .env in the project directory]
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
-    /// Show the plan, and change nothing
+    /// Show the plan without applying it
     #[arg(long)]
     dry_run: bool,
     /// Seconds to wait for each service
@@ -47,7 +47,7 @@ pub(crate) struct ProjectArgs {
 pub(crate) struct UpArgs {
     #[command(flatten)]
     project: ProjectArgs,
-    /// Name of the cluster [default: the one that the project is in, or default]
+    /// Name of the cluster [default: the project's current cluster, or default]
     #[arg(long)]
     cluster: Option<String>,
     /// Also run the services of this profile (repeatable) [env: COMPOSE_PROFILES]
@@ -56,16 +56,16 @@ pub(crate) struct UpArgs {
     /// Wait only for services that others depend on
     #[arg(long, short)]
     detach: bool,
-    /// Change nothing if a key of the file is not applied
+    /// Fail without deploying if any key of the Compose file cannot be applied as written
     #[arg(long)]
     strict: bool,
-    /// Go on although something could lose data or leave a service unreachable
+    /// Deploy despite warnings that data could be lost or a service could be unreachable
     #[arg(long)]
     accept_risks: bool,
-    /// Build images also if their sources have not changed
+    /// Build images even if their sources have not changed
     #[arg(long)]
     build: bool,
-    /// Deploy every service again, which pulls its tag again
+    /// Redeploy every service even if it has not changed. This pulls image tags again
     #[arg(long)]
     force_recreate: bool,
 }
@@ -78,7 +78,7 @@ impl ProjectArgs {
             .filter(|it| !it.exists() && it.extension().is_none())
         {
             return Err(invalid(format!("there is no file {}", name.display()))
-                .next("a project is applied whole; choose services with profiles"));
+                .next("this argument is a Compose file, not a service. To run only some services, use profiles"));
         }
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -125,7 +125,7 @@ fn risks(notes: &Notes) -> String {
 
 pub(crate) async fn up(args: &UpArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let sources = args.project.sources()?;
-    // The files name the images, and the images can add volumes.
+    // The project is translated twice: the draft names the images, and the images can declare more volumes.
     let draft = sources
         .project(&args.profiles, &Default::default())
         .map_err(invalid)?;
@@ -176,7 +176,7 @@ pub(crate) async fn up(args: &UpArgs, client_args: &ClientArgs) -> Result<(), Fa
     Box::pin(converge(applier, &args.project, !args.detach, client_args)).await
 }
 
-/// With a name, it needs no file.
+/// Removes a project by converging on a project without services. With `--project-name`, no Compose file is needed.
 pub(crate) async fn down(args: &ProjectArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let project = match &args.project_name {
         Some(name) => Project::named(name).map_err(invalid)?,

@@ -22,9 +22,9 @@ use crate::render::show_text;
 use crate::response::Typed;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Of clusters, and in each cluster of instances, services, running and stopped tasks, and definitions.
+/// The most items collected of each kind: clusters, and each cluster's instances, services, running tasks and stopped tasks.
 const LISTED_MAX: usize = 100;
-/// Files, and the commands that print them.
+/// Names of files in the bundle, each with the command whose output it holds.
 const COMMANDS: [(&str, &str); 9] = [
     ("kernel.txt", "uname -srvm"),
     (
@@ -47,7 +47,7 @@ const COMMANDS: [(&str, &str); 9] = [
 pub(crate) enum DebugCommand {
     /// Write an archive with checks, settings, logs and the cluster's state. Keys, tokens, secrets, environments and commands are left out
     Bundle {
-        /// Must not exist yet [default: quorate-debug-TIME.tar.gz]
+        /// Archive to write. The file must not exist yet [default: quorate-debug-TIME.tar.gz]
         file: Option<PathBuf>,
     },
 }
@@ -90,7 +90,7 @@ pub(crate) async fn run(
         .mode(0o600)
         .open(&path);
     let created = created.map_err(|error| {
-        Failure::new(Exit::Failed, format!("create {}", path.display())).because(error)
+        Failure::new(Exit::Failed, format!("cannot create {}", path.display())).because(error)
     })?;
     let mut archive = tar::Builder::new(GzEncoder::new(created, Compression::default()));
     for (name, content) in &bundle.files {
@@ -157,7 +157,7 @@ impl Bundle {
         }
     }
 
-    /// The first two need no leader.
+    /// Adds the cluster's state. The first two operations work without a leader.
     async fn add_control_plane(&mut self, client: &Client) -> Result<(), ClientError> {
         for operation in [
             "ListNodes",

@@ -1,4 +1,4 @@
-//! The definition to deploy: the current one with other images, or one from a file.
+//! Prepares the task definition for `quorate deploy`: replaces its images, and checks that it suits the service.
 
 use std::str::FromStr;
 
@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
-/// `[CONTAINER=]IMAGE`
+/// A value of `--image`: `[CONTAINER=]IMAGE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NewImage {
     container: Option<String>,
@@ -25,7 +25,7 @@ impl FromStr for NewImage {
             None => (None, word),
         };
         if image.is_empty() || container.as_deref() == Some("") {
-            return Err("it is not of the form IMAGE or CONTAINER=IMAGE");
+            return Err("expected IMAGE or CONTAINER=IMAGE");
         }
         Ok(Self {
             container,
@@ -34,12 +34,12 @@ impl FromStr for NewImage {
     }
 }
 
-/// Puts the images in place.
+/// Sets each image on its container in the definition.
 pub(super) fn replace(
     definition: &mut Map<String, Value>,
     images: &[NewImage],
 ) -> Result<(), Failure> {
-    // Not `typed`: another member may have the wrong type.
+    // This reads raw JSON, because `typed` returns nothing if any other member has the wrong type.
     let containers = definition
         .get("containerDefinitions")
         .and_then(Value::as_array);
@@ -60,7 +60,7 @@ pub(super) fn replace(
     Ok(())
 }
 
-/// The container that an image is for: the one that is named, else the only one.
+/// Returns the index of the named container, or of the only container if `new` names none.
 fn place(containers: &[String], new: &NewImage) -> Result<usize, Failure> {
     let found = match &new.container {
         Some(name) => containers.iter().position(|one| one == name),
@@ -107,7 +107,7 @@ pub(super) fn check_fits(
     }
 }
 
-/// Whether the health of its tasks is what checks say, and not for how long they run.
+/// Whether an essential container has a health check. Without a check, a task counts as healthy after it has run for a while.
 pub(super) fn has_health_check(definition: &Map<String, Value>) -> bool {
     typed(definition)
         .container_definitions
@@ -115,7 +115,7 @@ pub(super) fn has_health_check(definition: &Map<String, Value>) -> bool {
         .any(|one| one.essential != Some(false) && one.health_check.is_some())
 }
 
-/// Empty for a definition with a member of the wrong type, which the API refuses by name.
+/// Parses the definition. The result is empty if a member has the wrong type; the API then rejects the definition and names the member.
 fn typed(definition: &Map<String, Value>) -> ecs::TaskDefinition {
     json!(definition).typed().unwrap_or_default()
 }

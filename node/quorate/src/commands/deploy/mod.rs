@@ -1,5 +1,5 @@
-//! `quorate deploy`: a new revision of what a service runs, watched until it is there or given up. What a look at it means is decided in
-//! `watch`; here it is asked for.
+//! `quorate deploy`: registers a new task definition revision, deploys it to a service, and polls until the deployment ends. This
+//! file makes the API calls, `watch` interprets the responses, and `screen` prints them.
 
 mod definition;
 mod screen;
@@ -18,33 +18,33 @@ use tokio::time::{Instant, sleep};
 
 use self::definition::{NewImage, has_health_check, replace};
 use self::screen::{Outcome, Screen};
-use self::watch::{Progress, Seen, Target, Verdict, Watch};
+use self::watch::{PollResponses, Progress, Target, Verdict, Watch};
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::input_file;
 use crate::render::short;
 use crate::response::{Typed, list_all};
-use crate::signals::Endings;
+use crate::signals::ShutdownSignals;
 
-/// Between two looks.
+/// The interval between polls.
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// The timeout of one poll: a node that does not answer within it is left for the next one.
+/// The timeout of one poll. After it, the client fails over to the next node.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
-/// What begins a deployment is asked for again for so long; an election is over by then.
+/// How long the calls that start a deployment are retried. This outlasts an election.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
 
 /// Exit codes of this command alone.
-const COULD_NOT_BE_ASKED: u8 = 2;
+const REQUEST_FAILED: u8 = 2;
 const TIMED_OUT: u8 = 3;
 
 const AFTER_HELP: &str = "\
 Exit codes:
-  0    completed
-  1    failed: rolled back, or given up
-  2    usage, or the cluster could not be asked or refused
-  3    not over after --timeout; the deployment goes on
-  130  interrupted; the deployment goes on
-StopServiceDeployment stops a deployment that goes on.
+    0    the deployment completed
+  1    the deployment failed, and was rolled back or stopped
+  2    invalid usage, or the cluster was unreachable or rejected the request
+  3    --timeout has passed; the deployment continues
+  130  the command was interrupted; the deployment continues
+To stop a deployment that continues, use `aws ecs stop-service-deployment`.
 
 Examples:
   quorate deploy web --image registry.example/web:2
@@ -57,25 +57,25 @@ Examples:
 pub(crate) struct DeployArgs {
     /// Name or ARN of the service
     service: String,
-    /// Image of the only container, or of the one that is named (repeatable); the rest of the definition stays
+    /// New image to deploy (repeatable). Name the container if the task definition has several. The rest of the task definition is kept
     #[arg(
         long = "image",
         value_name = "[CONTAINER=]IMAGE",
         required_unless_present = "file"
     )]
     images: Vec<NewImage>,
-    /// Definition as JSON for RegisterTaskDefinition, in place of the service's (`-`: standard input)
+    /// JSON or YAML file with the task definition to deploy, in the format of RegisterTaskDefinition. Use `-` for standard input
     #[arg(long, value_name = "TASKDEF.json")]
     file: Option<PathBuf>,
     /// Name or ARN of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
-    /// Seconds to watch
+    /// Seconds to wait for the deployment to finish
     #[arg(long, value_name = "SECONDS", default_value_t = 900)]
     timeout: u64,
 }
 
-/// How a watch ended.
+/// Why the command stopped polling.
 enum Ending {
     Over(Verdict),
     TimedOut,
@@ -83,22 +83,22 @@ enum Ending {
 }
 
 pub(crate) async fn run(args: &DeployArgs, client_args: &ClientArgs) -> Result<(), Failure> {
-    let mut endings = Endings::new()
-        .map_err(|error| Failure::new(Exit::Failed, "watch for signals").because(error))?;
+    let mut signals = ShutdownSignals::new()
+        .map_err(|error| Failure::new(Exit::Failed, "cannot watch for signals").because(error))?;
     let mut screen = Screen::of(client_args.output);
     let target = tokio::select! {
-        target = begin(args, client_args, &screen) => target.map_err(|failure| failure.coded(COULD_NOT_BE_ASKED))?,
-        () = endings.next() => return Err(interrupted_early(&args.service)),
+        target = begin(args, client_args, &screen) => target.map_err(|failure| failure.coded(REQUEST_FAILED))?,
+        () = signals.next() => return Err(interrupted_early(&args.service)),
     };
-    // Short, so that the client turns to another node while the view is still fresh.
+    // The timeout is short, so that the client fails over before the display gets stale.
     let client = client_args.access.client_within(POLL_TIMEOUT)?;
     let mut watch = Watch::new(target.clone());
     let limit = Duration::from_secs(args.timeout);
     let ending = tokio::select! {
         ending = follow(&client, &target, &mut watch, &mut screen, limit) => {
-            ending.map_err(|failure| unasked(failure, &target))?
+            ending.map_err(|failure| poll_failure(failure, &target))?
         }
-        () = endings.next() => Ending::Interrupted,
+        () = signals.next() => Ending::Interrupted,
     };
     let cause = match watch.cause().cloned() {
         Some(cause) => Some(with_output(&client, &target, cause).await),
@@ -118,12 +118,12 @@ pub(crate) async fn run(args: &DeployArgs, client_args: &ClientArgs) -> Result<(
         Ending::Interrupted => {
             screen.end(Outcome::Interrupted, &target, cause)?;
             let code = Exit::Interrupted as u8;
-            Err(goes_on(code, "interrupted".to_owned(), &target))
+            Err(still_running(code, "interrupted".to_owned(), &target))
         }
     }
 }
 
-/// Registers the revision and gives it to the service.
+/// Registers the revision and updates the service to use it.
 async fn begin(
     args: &DeployArgs,
     client_args: &ClientArgs,
@@ -140,7 +140,7 @@ async fn begin(
             Exit::NotFound,
             format!("there is no service {}", args.service),
         )
-        .next("`quorate service ls` shows the services there are"));
+        .next("`quorate service ls` lists the services"));
     };
     let current = json!({"taskDefinition": service.task_definition, "include": ["TAGS"]});
     let current = call("DescribeTaskDefinition", current).await?;
@@ -155,7 +155,7 @@ async fn begin(
         .task_definition_arn;
     screen.say(&format!("registered {}", short(&arn)))?;
 
-    // May be repeated as well: the same definition again begins no other deployment.
+    // Retrying is safe here too: repeating the same definition starts no second deployment.
     let update = json!({"cluster": args.cluster, "service": args.service, "taskDefinition": arn});
     let updated = call("UpdateService", update).await?.typed()?;
     let deployment = deployment_of(&updated, &arn)?;
@@ -171,13 +171,13 @@ async fn begin(
         healthy_after: healthy_after(&client).await,
     };
     let before = &service.task_definition;
-    let said = format!(
+    let message = format!(
         "{}: {} in place of {}",
         target.deployment,
         target.definition,
         short(before)
     );
-    screen.say(&said)?;
+    screen.say(&message)?;
     Ok(target)
 }
 
@@ -226,7 +226,7 @@ fn wanted(args: &DeployArgs, current: Value) -> Result<Map<String, Value>, Failu
     Ok(definition)
 }
 
-/// The id of the deployment of this definition, in an answer of UpdateService.
+/// Finds the id of the deployment of `definition` in an UpdateService response.
 fn deployment_of(
     updated: &ecs::UpdateServiceResponse,
     definition: &str,
@@ -236,7 +236,7 @@ fn deployment_of(
     ours.map(|one| one.id.clone()).ok_or_else(replaced)
 }
 
-/// The ARN of the service deployment of that number, in an answer of ListServiceDeployments.
+/// Finds the ARN of the service deployment that has the same number as `deployment`.
 fn rollout_of(
     rollouts: &ecs::ListServiceDeploymentsResponse,
     deployment: &str,
@@ -250,11 +250,11 @@ fn rollout_of(
 fn replaced() -> Failure {
     Failure::new(
         Exit::Failed,
-        "another deployment has already taken its place",
+        "a newer deployment of the service has already replaced this deployment",
     )
 }
 
-/// Looks until it is over. Silence of the cluster, as during an election, is waited out.
+/// Polls until the deployment ends or `limit` passes. Transient errors, as during an election, are retried.
 async fn follow(
     client: &Client,
     target: &Target,
@@ -263,9 +263,9 @@ async fn follow(
     limit: Duration,
 ) -> Result<Ending, Failure> {
     loop {
-        match look(client, target, watch).await {
-            Ok(seen) => {
-                let view = watch.see(&seen, screen.elapsed());
+        match poll(client, target, watch).await {
+            Ok(responses) => {
+                let view = watch.observe(&responses, screen.elapsed());
                 screen.show(target, &view)?;
                 if let Some(verdict) = view.verdict {
                     return Ok(Ending::Over(verdict));
@@ -281,7 +281,11 @@ async fn follow(
     }
 }
 
-async fn look(client: &Client, target: &Target, watch: &Watch) -> Result<Seen, ClientError> {
+async fn poll(
+    client: &Client,
+    target: &Target,
+    watch: &Watch,
+) -> Result<PollResponses, ClientError> {
     let body = json!({"serviceDeploymentArns": [target.arn]});
     let mut rollouts: ecs::DescribeServiceDeploymentsResponse = client
         .call("DescribeServiceDeployments", body)
@@ -300,7 +304,7 @@ async fn look(client: &Client, target: &Target, watch: &Watch) -> Result<Seen, C
         true => tasks_of(client, target, "STOPPED").await?,
         false => Vec::new(),
     };
-    Ok(Seen {
+    Ok(PollResponses {
         service,
         rollout,
         tasks,
@@ -325,7 +329,7 @@ async fn tasks_of(
     Ok(found.tasks.into_iter().map(|task| task.value).collect())
 }
 
-/// Asks what the task of a cause printed last. Without an answer it is still the cause.
+/// Adds the failed task's last output to `cause`. If the call fails, `cause` is returned unchanged.
 async fn with_output(client: &Client, target: &Target, cause: Cause) -> Cause {
     let Some(task) = &cause.task else {
         return cause;
@@ -375,22 +379,22 @@ fn timed_out(
     cause: Option<&Cause>,
 ) -> Failure {
     let what = format!(
-        "not over after {} s: {} of {} new tasks run{}",
+        "the deployment has not finished after {} s: {} of {} new tasks are running{}",
         limit.as_secs(),
         progress.running,
         progress.desired,
         because(cause)
     );
-    goes_on(TIMED_OUT, what, target)
+    still_running(TIMED_OUT, what, target)
 }
 
-/// A watch that ended before what it watched.
-fn goes_on(code: u8, what: String, target: &Target) -> Failure {
+/// The error for a command that stops waiting while the deployment continues.
+fn still_running(code: u8, what: String, target: &Target) -> Failure {
     Failure::with_code(code, what).next(how_to_stop(target))
 }
 
-fn unasked(failure: Failure, target: &Target) -> Failure {
-    failure.coded(COULD_NOT_BE_ASKED).next(how_to_stop(target))
+fn poll_failure(failure: Failure, target: &Target) -> Failure {
+    failure.coded(REQUEST_FAILED).next(how_to_stop(target))
 }
 
 fn how_to_stop(target: &Target) -> String {
@@ -467,7 +471,7 @@ mod tests {
     app | no such file
   next: all its output: quorate logs 01";
         assert_eq!(text, expected);
-        let failure = goes_on(TIMED_OUT, "not over".to_owned(), &target);
+        let failure = still_running(TIMED_OUT, "not over".to_owned(), &target);
         assert_eq!(failure.code, 3);
         let expected = "not over\n  next: the deployment ecs-svc/2 continues; to stop it: aws ecs stop-service-deployment \
             --service-deployment-arn arn:x:service-deployment/default/web/2";

@@ -15,14 +15,14 @@ use crate::escape;
 use crate::failure::Failure;
 use crate::render::{Format, print, print_over};
 
-/// Events that stay below the bars.
+/// The number of recent events shown below the progress bars.
 const EVENTS_SHOWN: usize = 5;
-/// Cells of a bar.
+/// The width of a progress bar, in characters.
 const BAR: u64 = 30;
-/// Where a terminal does not say how wide it is.
+/// The width assumed if the terminal does not report its size.
 const WIDTH_OTHERWISE: usize = 80;
 
-/// How a watch ended.
+/// The result of the command.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Outcome {
     Completed,
@@ -42,7 +42,7 @@ impl Outcome {
     }
 }
 
-/// Where the view goes.
+/// Prints progress in the format that suits standard output.
 pub(super) struct Screen {
     form: Form,
     began: Instant,
@@ -56,7 +56,7 @@ enum Form {
     Json,
 }
 
-/// What stands on the terminal and is drawn over.
+/// The terminal lines that are redrawn after each poll.
 #[derive(Default)]
 struct Block {
     lines: usize,
@@ -64,7 +64,7 @@ struct Block {
 }
 
 impl Screen {
-    /// For standard output as it is; time counts from now.
+    /// Chooses the format for standard output, and starts the elapsed-time clock.
     pub(super) fn of(format: Format) -> Self {
         let form = match format {
             Format::Json => Form::Json,
@@ -83,14 +83,14 @@ impl Screen {
         self.began.elapsed()
     }
 
-    /// Says something once, outside of the view.
+    /// Prints a message that is not redrawn.
     pub(super) fn say(&self, text: &str) -> Result<(), Failure> {
         let at = self.elapsed();
         match self.form {
             Form::Terminal(_) | Form::Lines => print(&line(at, text)),
             Form::Json => {
-                let said = json!({"elapsedSeconds": seconds(at), "message": text});
-                print(&format!("{said}\n"))
+                let message = json!({"elapsedSeconds": seconds(at), "message": text});
+                print(&format!("{message}\n"))
             }
         }
     }
@@ -122,7 +122,7 @@ impl Screen {
         }
     }
 
-    /// Says how it ended. To people, the command's failure says why it is not there.
+    /// Prints the result. In text formats only success is printed, because the command's error reports a failure.
     pub(super) fn end(
         &self,
         outcome: Outcome,
@@ -149,7 +149,7 @@ impl Screen {
 
 impl Block {
     fn take(&mut self, view: &View) {
-        for event in news(view) {
+        for event in new_events(view) {
             self.push(line(view.at, &event));
         }
     }
@@ -161,14 +161,14 @@ impl Block {
         }
     }
 
-    /// Adds a line at once, below what stands.
+    /// Prints a line below the block without waiting for the next redraw.
     fn add(&mut self, line: &str) -> Result<(), Failure> {
         self.push(line.to_owned());
         self.lines += 1;
         print(&cut(line, width()))
     }
 
-    /// Draws over what it drew before: up, and everything below away.
+    /// Erases the previous block and draws the current view.
     fn draw(&mut self, target: &Target, view: &View) -> Result<(), Failure> {
         let text = self.text(target, view, width());
         let drawn = std::mem::replace(&mut self.lines, text.lines().count());
@@ -201,7 +201,7 @@ impl Block {
     }
 }
 
-/// No longer than the terminal is wide: a line that wraps would be counted as one, and half of it would stay.
+/// Truncates a line to the terminal's width. A wrapped line would be counted once, and a redraw would erase only part of it.
 fn cut(line: &str, width: usize) -> String {
     line.trim_end().chars().take(width).collect::<String>() + "\n"
 }
@@ -222,7 +222,7 @@ fn bar(name: &str, of: Option<u64>, desired: u64) -> String {
     let Some(of) = of else {
         return format!("{name} unknown");
     };
-    // Without anything to reach, it is reached.
+    // With a desired count of 0, the bar is full.
     let cells = (of * BAR)
         .checked_div(desired)
         .map_or(BAR, |cells| cells.min(BAR));
@@ -250,7 +250,7 @@ fn state(progress: &Progress) -> String {
 }
 
 /// The lines of a poll that are shown beside the numbers.
-fn news(view: &View) -> impl Iterator<Item = String> {
+fn new_events(view: &View) -> impl Iterator<Item = String> {
     let events = view.events.iter().cloned();
     events.chain(
         view.cause
@@ -262,7 +262,7 @@ fn news(view: &View) -> impl Iterator<Item = String> {
 /// A line for each change; none where nothing changed.
 fn lines(view: &View) -> String {
     let mut lines = String::new();
-    for event in news(view) {
+    for event in new_events(view) {
         lines.push_str(&line(view.at, &event));
     }
     if view.is_new {
@@ -320,7 +320,7 @@ fn json_lines(target: &Target, view: &View) -> String {
     format!("{shown}\n")
 }
 
-/// The last object.
+/// The final JSON line, with the outcome.
 fn json_end(at: Duration, outcome: Outcome, cause: Option<&Cause>) -> String {
     let mut end = json!({"elapsedSeconds": seconds(at), "outcome": outcome.name()});
     if let Some(cause) = cause {
@@ -332,7 +332,7 @@ fn json_end(at: Duration, outcome: Outcome, cause: Option<&Cause>) -> String {
     format!("{end}\n")
 }
 
-/// To the tenth of a second.
+/// Converts to seconds, rounded to one decimal.
 fn seconds(at: Duration) -> Value {
     json!((at.as_secs_f64() * 10.0).round() / 10.0)
 }

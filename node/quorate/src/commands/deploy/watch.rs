@@ -6,10 +6,10 @@ use std::time::Duration;
 use quorate_presentation::cause::Cause;
 use quorate_responses::ecs;
 
-/// The `healthy-after` of nodes that do not report theirs.
+/// The `healthy-after` setting that is assumed if the nodes do not report it.
 pub(super) const HEALTHY_AFTER_DEFAULT: Duration = Duration::from_secs(40);
 
-/// Tasks of a larger service are not looked at one by one: that would cost the cluster more than it tells.
+/// The tasks of a service with more tasks than this are not described, because that would load the cluster too much.
 const TASKS_MAX: i64 = 500;
 
 /// The deployment to watch.
@@ -23,7 +23,7 @@ pub(super) struct Target {
     pub(super) arn: String,
     /// `family:revision`
     pub(super) definition: String,
-    /// Whether its tasks are healthy when checks say so.
+    /// Whether the task definition has a health check.
     pub(super) has_health_check: bool,
     /// Without a health check, a task is healthy once it has run this long.
     pub(super) healthy_after: Duration,
@@ -31,49 +31,49 @@ pub(super) struct Target {
 
 /// The responses of one poll.
 #[derive(Default)]
-pub(super) struct Seen {
-    /// The service, of DescribeServices.
+pub(super) struct PollResponses {
+    /// The service, from DescribeServices.
     pub(super) service: ecs::Service,
-    /// The service deployment, of DescribeServiceDeployments; empty if it is not there any more.
+    /// The service deployment, from DescribeServiceDeployments. Empty if it no longer exists.
     pub(super) rollout: ecs::ServiceDeployment,
-    /// Tasks of the service that are to run, if they are to be looked at.
+    /// The service's tasks with the desired status RUNNING, if they were fetched.
     pub(super) tasks: Option<Vec<ecs::Task>>,
-    /// Tasks of the service that are to stop, or have, if they are to be looked at.
+    /// The service's tasks with the desired status STOPPED, if they were fetched.
     pub(super) ended: Vec<ecs::Task>,
 }
 
-/// How far a deployment is.
+/// A deployment's status and task counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// Of the service deployment: `IN_PROGRESS` ...
+    /// The status of the service deployment, such as `IN_PROGRESS`.
     pub(super) status: String,
     pub(super) desired: u64,
     pub(super) running: u64,
     pub(super) pending: u64,
-    /// Unknown during a rollback, and where there are too many tasks to look at.
+    /// Unknown during a rollback, and where there are too many tasks to describe.
     pub(super) healthy: Option<u64>,
     pub(super) failed: u64,
-    /// The lifecycle hook that it waits at.
+    /// The lifecycle hook at which the deployment waits.
     pub(super) hook: Option<String>,
-    /// Of a deployment that shifts traffic: its stage, and the new revision's percentage of production traffic.
+    /// If the deployment shifts traffic: its stage, and the new revision's percentage of production traffic.
     pub(super) traffic: Option<(String, String)>,
 }
 
-/// How it ended.
+/// The result of a finished deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Completed,
-    /// Why not.
+    /// The deployment failed for this reason.
     Failed(String),
 }
 
-/// What there is to show.
+/// The data to display after one poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct View {
     /// Since the command began.
     pub(super) at: Duration,
     pub(super) progress: Progress,
-    /// Whether the progress differs from that of the last look.
+    /// Whether the progress has changed since the previous poll.
     pub(super) is_new: bool,
     /// Events that were not seen before, oldest first.
     pub(super) events: Vec<String>,
@@ -82,16 +82,16 @@ pub(super) struct View {
     pub(super) verdict: Option<Verdict>,
 }
 
-/// What has been seen so far.
+/// The state that is kept between polls of one deployment.
 #[derive(Debug)]
 pub(super) struct Watch {
     target: Target,
     progress: Progress,
     events: BTreeSet<String>,
-    /// Since when each task was seen RUNNING, by our own clock: the cluster's may differ.
+    /// When each task was first seen RUNNING. This uses the local clock, because the cluster's clock may differ.
     running_since: BTreeMap<String, Duration>,
     failure: Option<Cause>,
-    complaint: Option<Cause>,
+    event_cause: Option<Cause>,
 }
 
 impl Watch {
@@ -102,7 +102,7 @@ impl Watch {
             events: BTreeSet::new(),
             running_since: BTreeMap::new(),
             failure: None,
-            complaint: None,
+            event_cause: None,
         }
     }
 
@@ -128,7 +128,7 @@ impl Watch {
 
     /// The obstacle to the deployment, as far as it has been seen.
     pub(super) fn cause(&self) -> Option<&Cause> {
-        self.failure.as_ref().or(self.complaint.as_ref())
+        self.failure.as_ref().or(self.event_cause.as_ref())
     }
 
     /// The progress seen last.
@@ -136,12 +136,12 @@ impl Watch {
         &self.progress
     }
 
-    /// Takes in what was seen so long after the command began.
-    pub(super) fn see(&mut self, seen: &Seen, at: Duration) -> View {
-        let events = self.news(seen);
+    /// Processes the responses of one poll. `at` is the time since the command began.
+    pub(super) fn observe(&mut self, responses: &PollResponses, at: Duration) -> View {
+        let events = self.new_events(responses);
         let was_known = self.failure.is_some();
-        self.find_cause(seen);
-        let progress = self.progress_of(seen, at);
+        self.find_cause(responses);
+        let progress = self.progress_of(responses, at);
         let is_new = progress != self.progress;
         self.progress = progress.clone();
         View {
@@ -150,47 +150,51 @@ impl Watch {
             is_new,
             events,
             cause: self.failure.clone().filter(|_| !was_known),
-            verdict: verdict(&seen.rollout),
+            verdict: verdict(&responses.rollout, &responses.service),
         }
     }
 
     /// Events since the deployment began that were not seen before, oldest first.
-    fn news(&mut self, seen: &Seen) -> Vec<String> {
-        let newest_first = since(seen).filter(|event| self.events.insert(event.id.clone()));
-        let mut news: Vec<String> = newest_first.map(|event| event.message.clone()).collect();
-        news.reverse();
-        news
+    fn new_events(&mut self, responses: &PollResponses) -> Vec<String> {
+        let newest_first = since(responses).filter(|event| self.events.insert(event.id.clone()));
+        let mut new_events: Vec<String> = newest_first.map(|event| event.message.clone()).collect();
+        new_events.reverse();
+        new_events
     }
 
-    fn find_cause(&mut self, seen: &Seen) {
+    fn find_cause(&mut self, responses: &PollResponses) {
         if self.failure.is_none() {
-            let mut ended = seen.ended.clone();
+            let mut ended = responses.ended.clone();
             ended.retain(|task| task.started_by == *self.target.deployment);
             self.failure = Cause::of_tasks(&ended);
         }
-        let messages = since(seen).map(|event| event.message.as_str());
-        self.complaint = Cause::of_events(messages);
+        let messages = since(responses).map(|event| event.message.as_str());
+        self.event_cause = Cause::of_events(messages);
     }
 
-    fn progress_of(&mut self, seen: &Seen, at: Duration) -> Progress {
-        // What comes back is PRIMARY then.
-        let focus = if is_rolling_back(&seen.rollout) {
-            seen.service.deployments.first()
+    fn progress_of(&mut self, responses: &PollResponses, at: Duration) -> Progress {
+        // During a rollback, the deployment that is being restored is PRIMARY, and so comes first.
+        let focus = if is_rolling_back(&responses.rollout) {
+            responses.service.deployments.first()
         } else {
-            listed(&seen.service, &self.target.deployment)
+            listed(&responses.service, &self.target.deployment)
         };
         let count = |of: fn(&ecs::Deployment) -> i64| focus.map_or(0, of).unsigned_abs();
-        let failed = listed(&seen.service, &self.target.deployment);
-        let is_complete = seen.rollout.status == "SUCCESSFUL";
-        let tasks = seen.tasks.as_ref().map(|tasks| self.healthy(tasks, at));
+        let failed = listed(&responses.service, &self.target.deployment);
+        let is_complete = responses.rollout.status == "SUCCESSFUL";
+        let tasks = responses
+            .tasks
+            .as_ref()
+            .map(|tasks| self.healthy(tasks, at));
         Progress {
-            status: seen.rollout.status.clone(),
+            status: responses.rollout.status.clone(),
             desired: count(|it| it.desired_count),
             running: count(|it| it.running_count),
             pending: count(|it| it.pending_count),
-            // The cluster has just said that all are. Before that, a task does not show the health of its targets.
+            // A successful deployment has only healthy tasks. Until then, the count is unknown behind a load balancer, because a
+            // task does not show the health of its targets.
             healthy: tasks
-                .filter(|_| is_complete || seen.service.load_balancers.is_empty())
+                .filter(|_| is_complete || responses.service.load_balancers.is_empty())
                 .map(|healthy| {
                     if is_complete {
                         count(|it| it.running_count)
@@ -199,12 +203,17 @@ impl Watch {
                     }
                 }),
             failed: failed.map_or(self.progress.failed, |one| one.failed_tasks.unsigned_abs()),
-            hook: hook(&seen.rollout),
-            traffic: seen
+            hook: hook(&responses.rollout),
+            traffic: responses
                 .rollout
                 .target_service_revision
                 .requested_production_traffic_weight
-                .map(|percent| (seen.rollout.lifecycle_stage.clone(), percent.to_string())),
+                .map(|percent| {
+                    (
+                        responses.rollout.lifecycle_stage.clone(),
+                        percent.to_string(),
+                    )
+                }),
         }
     }
 
@@ -229,16 +238,16 @@ impl Watch {
     }
 }
 
-/// One of `deployments[]`.
+/// Finds a deployment of the service by its id.
 fn listed<'a>(service: &'a ecs::Service, deployment: &str) -> Option<&'a ecs::Deployment> {
     let mut listed = service.deployments.iter();
     listed.find(|one| one.id == deployment)
 }
 
 /// The service's events since the deployment began, newest first.
-fn since(seen: &Seen) -> impl Iterator<Item = &ecs::ServiceEvent> {
-    let begun = seen.rollout.created_at.unwrap_or(f64::MAX);
-    let events = seen.service.events.iter();
+fn since(responses: &PollResponses) -> impl Iterator<Item = &ecs::ServiceEvent> {
+    let begun = responses.rollout.created_at.unwrap_or(f64::MAX);
+    let events = responses.service.events.iter();
     events.filter(move |event| event.created_at.is_some_and(|at| at >= begun))
 }
 
@@ -255,8 +264,8 @@ fn hook(rollout: &ecs::ServiceDeployment) -> Option<String> {
     Some(waits.hook_id.clone())
 }
 
-/// Whether it is over, and how. A status that is not known here is not the end.
-fn verdict(rollout: &ecs::ServiceDeployment) -> Option<Verdict> {
+/// Returns the result if the deployment has finished. An unknown status counts as unfinished.
+fn verdict(rollout: &ecs::ServiceDeployment, service: &ecs::Service) -> Option<Verdict> {
     let failed = |how: &str| {
         let reason = &rollout.status_reason;
         let colon = if reason.is_empty() { "" } else { ": " };
@@ -264,10 +273,13 @@ fn verdict(rollout: &ecs::ServiceDeployment) -> Option<Verdict> {
     };
     match rollout.status.as_str() {
         "SUCCESSFUL" => Some(Verdict::Completed),
-        "STOPPED" => failed("it was given up"),
-        "ROLLBACK_SUCCESSFUL" => failed("it was rolled back"),
-        "ROLLBACK_FAILED" => failed("it failed, and so did its rollback"),
-        "" => failed("the cluster does not know it any more"),
+        "STOPPED" => failed("the deployment was stopped"),
+        "ROLLBACK_SUCCESSFUL" => failed(&format!(
+            "the service was rolled back to {}",
+            crate::render::short(&service.task_definition)
+        )),
+        "ROLLBACK_FAILED" => failed("the deployment failed, and so did its rollback"),
+        "" => failed("the deployment no longer exists"),
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! Turns the facts of a machine into findings. Pure.
+//! Turns the facts about a machine into findings. It does no I/O.
 
 use std::time::Duration;
 
@@ -125,12 +125,12 @@ fn least_free_space(facts: &Facts) -> String {
 }
 
 fn settings(facts: &Facts) -> Vec<Problem> {
-    let mut problems = Vec::from_iter(
-        facts
-            .settings_errors
-            .iter()
-            .map(|error| fail(error, "correct it; the other checks assume the defaults")),
-    );
+    let mut problems = Vec::from_iter(facts.settings_errors.iter().map(|error| {
+        fail(
+            error,
+            "correct the setting; the other checks assume the default settings",
+        )
+    }));
     problems.extend(facts.foreign_address.map(|address| {
     warn(
         format!("the node's settings have the address {address}, which this machine does not have"),
@@ -261,7 +261,7 @@ fn mtu(facts: &Facts) -> Vec<Problem> {
     }
     if let Some(task) = facts.task_mtu.filter(|task| *task > room) {
         problems.push(warn(
-            format!("task-mtu is {task}, and {name} leaves room for {room}"),
+            format!("task-mtu is {task}, but the interface {name} allows at most {room}"),
             format!("remove task-mtu, or set it to {room}"),
         ));
     }
@@ -310,7 +310,7 @@ fn timing(latency: &Latency) -> Vec<Problem> {
     let lease = latency.timing.lease();
     let needed = latency.timing.lease_needed(fsync, round_trip);
     if needed > lease {
-        // Half as much again, for the moments that are slower than the median.
+        // Add a 50% margin, because the measurements are medians.
         let min = (needed * 3 / 2).max(2 * latency.timing.heartbeat);
         let min_ms = min.as_millis().next_multiple_of(100);
         let cannot_vote = fsync + round_trip >= lease;
@@ -322,7 +322,7 @@ fn timing(latency: &Latency) -> Vec<Problem> {
                 lease.as_millis()
             ),
             format!(
-                r#"set election = "{min_ms}ms..{}ms" on every node, or the longest that doctor names on any, and restart them one at a time"#,
+                r#"set election = "{min_ms}ms..{}ms" on every node, and restart the nodes one at a time. If doctor suggests a longer range on another node, use that range"#,
                 2 * min_ms
             ),
         ));
@@ -438,7 +438,7 @@ mod tests {
     #[test]
     fn slow_disks_and_links_get_an_election_setting_that_is_enough() {
         let ms = Duration::from_millis;
-        let judge = |fsync, trip, election| {
+        let classify = |fsync, trip, election| {
             let problems = timing(&Latency {
                 timing: quorate_raft::Timing {
                     heartbeat: ms(100),
@@ -450,12 +450,12 @@ mod tests {
             });
             problems.into_iter().next()
         };
-        assert_eq!(judge(150, 150, 600), None);
+        assert_eq!(classify(150, 150, 600), None);
         for (fsync, trip, level, enough) in [(300, 0, "WARN", 1100), (1, 700, "FAIL", 2300)] {
-            let (found, _, fix) = judge(fsync, trip, 600).expect("too slow");
+            let (found, _, fix) = classify(fsync, trip, 600).expect("too slow");
             assert_eq!(found, level);
             assert!(fix.contains(&format!("\"{enough}ms..")), "{fix}");
-            assert_eq!(judge(fsync, trip, enough), None);
+            assert_eq!(classify(fsync, trip, enough), None);
         }
     }
 }

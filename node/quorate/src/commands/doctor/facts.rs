@@ -1,4 +1,5 @@
-//! Reads what the checks need. It removes the probes that it creates, and connects only to them, the engine and this cluster's nodes.
+//! Collects the facts that the checks need. It connects only to Docker, this cluster's nodes, and its own probes, which it
+//! removes afterwards.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,9 +27,9 @@ pub(super) struct Facts {
     pub(super) ignored_ecs_settings: Vec<String>,
     /// An address in the node's settings that the machine does not have.
     pub(super) foreign_address: Option<std::net::IpAddr>,
-    /// What an earlier installation left, each with its fix.
+    /// Leftovers of an earlier installation, each with its fix.
     pub(super) leftovers: Vec<(String, String)>,
-    /// `None` if the agent runs processes.
+    /// A description of the Docker engine, or the connection error. `None` with the process runtime.
     pub(super) engine: Option<Result<String, String>>,
     /// `None` unless an engine answers.
     pub(super) engine_health: Option<quorate_agent::EngineHealth>,
@@ -36,11 +37,11 @@ pub(super) struct Facts {
     /// `None` if systemd cannot say.
     pub(super) is_clock_synchronized: Option<bool>,
     pub(super) ports: Vec<Port>,
-    /// Each node with the error of connecting to it.
+    /// The address of each node, with the error if connecting to it failed.
     pub(super) nodes: Vec<(String, Option<String>)>,
     pub(super) wants_task_network: bool,
     pub(super) firewall: Firewall,
-    /// The interface of the default route.
+    /// The name and MTU of the default route's interface.
     pub(super) uplink: Option<(String, u64)>,
     pub(super) docker_mtu: Option<u64>,
     pub(super) task_mtu: Option<u64>,
@@ -54,7 +55,7 @@ pub(super) struct Port {
     pub(super) number: u16,
     pub(super) protocol: &'static str,
     pub(super) purpose: &'static str,
-    /// The program that has it, if that is not Quorate.
+    /// The program that listens on the port, unless that is Quorate.
     pub(super) holder: Option<String>,
 }
 
@@ -184,7 +185,7 @@ async fn read_ports(
     ports
 }
 
-/// A member's data directory, with settings that a purge has reset.
+/// Detects a cluster member's data directory whose settings were reset by purging the package. Returns the problem and its fix.
 fn node_without_settings(node: &quorate_server::Config) -> Option<(String, String)> {
     let peers = quorate_server::last_known_peers(node)?;
     let is_remote = |peer: &String| !peer.starts_with("127.") && !peer.starts_with("localhost:");
@@ -214,7 +215,7 @@ async fn ip(arguments: &[&str]) -> Vec<IpEntry> {
     .unwrap_or_default()
 }
 
-/// A socket without a process is the kernel's, as that of Quorate's own vxlan link is.
+/// Returns the other program that listens on the port. A socket without a process belongs to the kernel, as with Quorate's own VXLAN link.
 async fn holder(port: u16, protocol: &str, has_vxlan_link: bool) -> Option<String> {
     let sockets = output(
         "ss",
@@ -248,7 +249,7 @@ fn controllers() -> BTreeSet<String> {
         .collect()
 }
 
-/// A directory that does not exist yet is on the disk of its nearest ancestor.
+/// Returns the directory with its disk's free and total bytes. If the directory does not exist yet, its nearest ancestor is measured.
 fn disk(directory: PathBuf) -> Option<(PathBuf, u64, u64)> {
     let disk = directory
         .ancestors()

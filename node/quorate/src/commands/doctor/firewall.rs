@@ -1,4 +1,5 @@
-//! What the machine's firewall blocks: probes send real packets, and the rules only say whether some other machines may be exempt.
+//! Finds out what the machine's firewall blocks, by sending real packets. The nftables rules are read too, because they may admit
+//! other machines although they block a probe.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,9 @@ pub(super) struct Firewall {
     pub(super) kind: HostFirewall,
     /// What `nft list ruleset` prints.
     pub(super) ruleset: Option<String>,
-    /// `None` if the agent runs processes.
+    /// The results of the probe containers. `None` with the process runtime.
     pub(super) tasks: Option<TaskProbes>,
-    /// `None` without root.
+    /// Whether each port could be reached from outside. `None` without root.
     pub(super) reached: Option<Result<BTreeMap<HostPort, Reach>, String>>,
     pub(super) ports: Ports,
 }
@@ -28,11 +29,12 @@ pub(super) struct Firewall {
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Ports {
     pub(super) needed: Vec<HostPort>,
-    /// Those of a node and of load balancers, on a machine that is not set up yet. Afterwards, those of targets, which may be UDP.
+    /// Ports that may be needed. Before the machine is set up, these are a node's ports and the usual load balancer ports.
+    /// Afterwards they are the ports of load balancer targets, which may be UDP.
     pub(super) likely: Vec<HostPort>,
 }
 
-/// Each with whether the node listens beyond loopback.
+/// Returns a node's API and peer ports, each with whether the node listens beyond loopback.
 pub(super) fn node_ports(node: &quorate_server::Config) -> impl Iterator<Item = (bool, HostPort)> {
     let ports = [
         (node.api, "a node's API"),
@@ -143,7 +145,7 @@ impl Firewall {
             input_rules(self.ruleset.as_deref().unwrap_or_default())
                 .into_iter()
                 .partition(|(_, rule)| !is_drop(rule));
-        // An added rule would come after it.
+        // Explicit drop rules are reported separately, because an allow rule that is appended after them would have no effect.
         let dropped = self.ports.needed.iter().filter(|port| {
             drops
                 .iter()
@@ -175,7 +177,7 @@ impl Firewall {
                 ports
                     .iter()
                     .copied()
-                    .filter(|port| wanted.contains(&self.judge(*port, &rules))),
+                    .filter(|port| wanted.contains(&self.classify(*port, &rules))),
             );
             let hop = (!ports.is_empty()).then_some(BlockedHop::FromOtherMachine(ports))?;
             Some((hop.to_string(), hop.fix(&self.kind)))
@@ -199,11 +201,11 @@ impl Firewall {
         self.reached.as_ref()?.as_ref().ok()?.get(&port).copied()
     }
 
-    fn judge(&self, port: HostPort, rules: &[Rule<'_>]) -> Verdict {
+    fn classify(&self, port: HostPort, rules: &[Rule<'_>]) -> Verdict {
         let Some(reach) = self.reach(port) else {
             return Verdict::Open;
         };
-        // The probe's link was in the default zone, which says nothing of another.
+        // The probe's interface was in firewalld's default zone, so its result does not apply to an uplink in another zone.
         if let HostFirewall::Firewalld(Zones {
             uplink: Some(zone), ..
         }) = &self.kind
@@ -236,7 +238,7 @@ enum Verdict {
     Closed,
 }
 
-/// The name of a chain, and a line of it.
+/// The name of an nftables chain, and one of its rules.
 type Rule<'a> = (&'a str, &'a str);
 
 /// The IPv4 rules that decide on packets which may come from another machine.
@@ -264,7 +266,7 @@ fn input_rules(ruleset: &str) -> Vec<Rule<'_>> {
         .collect()
 }
 
-/// A probe has none of the sources or links to which such a rule may be limited.
+/// Whether the rule's destination ports include `port`. Such a rule may be limited to sources or interfaces that a probe cannot imitate.
 fn names(rule: &str, port: HostPort) -> bool {
     let after = [port.protocol(), "th"]
         .iter()

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 /// Each figure is the median of this many samples, or of as many as fit into [`ENOUGH`].
 const SAMPLES: usize = 9;
 const ENOUGH: Duration = Duration::from_secs(2);
-/// A measurement that takes longer is given up.
+/// The timeout of one measurement.
 const LIMIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Latency {
@@ -27,7 +27,7 @@ pub(super) struct Latency {
     pub(super) round_trips: Vec<(String, Option<Duration>)>,
 }
 
-/// `None` on a machine that is only an agent.
+/// Measures fsync and round-trip times. Returns `None` on a machine that is only an agent.
 pub(super) async fn measure(
     node: &quorate_server::Config,
     agent: &quorate_agent::Config,
@@ -65,7 +65,7 @@ pub(super) async fn measure(
     })
 }
 
-/// Overwrites and syncs one page of a file without a name. A directory that does not exist yet is on the disk of its nearest ancestor.
+/// Times the write and fsync of one page in a temporary file. If the directory does not exist yet, its nearest ancestor is used.
 fn fsync(directory: &Path) -> io::Result<Duration> {
     let existing = directory.ancestors().find(|path| path.is_dir());
     let file = tempfile::tempfile_in(existing.unwrap_or(Path::new(".")))?;

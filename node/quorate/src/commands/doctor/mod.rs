@@ -1,4 +1,4 @@
-//! `quorate doctor`: checks this machine. `facts` reads it, `firewall` probes it, `latency` measures it, and `checks` judges without I/O.
+//! `quorate doctor`: checks this machine. `facts`, `firewall` and `latency` collect data, and `checks` evaluates the data without I/O.
 
 mod checks;
 mod facts;
@@ -20,13 +20,13 @@ pub(crate) const NODE_SETTINGS: &str = "/etc/quorate/node.toml";
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct DoctorArgs {
-    /// The agent's settings [default: /etc/quorate/agent.toml, if it exists]
+    /// The agent's settings file [default: /etc/quorate/agent.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The node's settings [default: /etc/quorate/node.toml, if it exists]
+    /// The node's settings file [default: /etc/quorate/node.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     node_config: Option<PathBuf>,
-    /// Form of the output
+    /// Output format
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
 }
@@ -66,7 +66,7 @@ pub(crate) async fn report(args: &DoctorArgs) -> Report {
     }
 }
 
-/// For `join`: what the probes find on this machine before its agent starts, each with its fix.
+/// Probes the firewall for `quorate join`, before the agent starts. Returns each problem with its fix.
 pub(crate) async fn probe_before_joining(agent: &quorate_agent::Config) -> Vec<(String, String)> {
     let mut ports = firewall::Ports::of(None, agent);
     ports.likely.clear();

@@ -8,7 +8,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde::Deserialize;
 
-/// Of `manifest.json` and of an image's configuration.
+/// The size limit for `manifest.json` and for an image's configuration.
 const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) struct Archive {
@@ -17,7 +17,7 @@ pub(super) struct Archive {
     entries: BTreeMap<String, (u64, u64)>,
 }
 
-/// The entries of one image.
+/// One image in `manifest.json`: the archive paths of its configuration and layers.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Contents {
@@ -74,7 +74,7 @@ impl Archive {
             .ok_or_else(|| io::Error::other("the engine's export has no image"))
     }
 
-    /// A compressed layer, and `gzip` or `zstd`. The same layer always gives the same bytes.
+    /// Returns the compressed layer and its compression, `gzip` or `zstd`. Compression is deterministic.
     pub(super) fn layer(&self, name: &str) -> io::Result<(File, &'static str)> {
         let (mut file, mut magic) = (tempfile::tempfile()?, Vec::new());
         self.entry(name)?.take(4).read_to_end(&mut magic)?;

@@ -1,4 +1,5 @@
-//! Builds an image with this machine's engine. Its tag in the registry is a hash of its sources, so unchanged ones are not built again on any machine.
+//! Builds an image with the local Docker engine. The image's registry tag is a hash of its sources, so no machine rebuilds
+//! unchanged sources.
 
 use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,7 +16,7 @@ use crate::failure::{Exit, Failure};
 struct Ignored(Vec<(GlobMatcher, bool)>);
 
 impl Ignored {
-    /// If a pattern does not parse, nothing is ignored, which at worst builds once too often.
+    /// Parses a `.dockerignore`. If a pattern is invalid, nothing is ignored, which at worst causes an unnecessary build.
     fn parse(text: &str) -> Self {
         let lines = text
             .trim_start_matches('\u{feff}')
@@ -57,7 +58,7 @@ impl Ignored {
     }
 }
 
-/// `None` for a context that is a URL.
+/// Hashes the build's flags, Dockerfile and context into a tag. Returns `None` if the context is a URL.
 fn tag(build: &Build) -> Option<String> {
     let (mut hasher, dockerfile) = (Sha256::new(), build.context.join(&build.dockerfile));
     let read = |path: &Path| quorate_compose::text_file::text(path).ok();
@@ -84,7 +85,7 @@ fn tag(build: &Build) -> Option<String> {
             .sort_by_file_name()
             .into_iter();
         while let Some(found) = entries.next() {
-            // The engine fails on what is unreadable only if the Dockerfile needs it.
+            // Unreadable files are skipped, because Docker fails on them only if the Dockerfile needs them.
             let Ok((Ok(metadata), path)) = found.map(|it| (it.metadata(), it.into_path())) else {
                 continue;
             };
@@ -110,7 +111,7 @@ pub(crate) async fn existing(client: &Client, build: &Build) -> Result<Option<St
         .map(|digest| format!("{uri}@{digest}")))
 }
 
-/// Builds it as `local_name`, pushes it, and returns its name for a definition.
+/// Builds the image as `local_name`, pushes it, and returns the reference to use in a task definition.
 pub(crate) async fn run(
     client: &Client,
     build: &Build,
@@ -140,7 +141,7 @@ pub(crate) async fn run(
         .status();
     if !status
         .map_err(|error| {
-            Failure::new(Exit::Failed, "run docker build")
+            Failure::new(Exit::Failed, "cannot run docker build")
                 .because(error)
                 .next("install Docker on this machine")
         })?
@@ -151,7 +152,7 @@ pub(crate) async fn run(
             format!("the build of {local_name} failed, and nothing was deployed"),
         ));
     }
-    // A file that was edited meanwhile may or may not be in the image.
+    // If the sources changed during the build, the hash may not match the image, so it is not used as the tag.
     let tag = before
         .filter(|it| tag(build).as_ref() == Some(it))
         .unwrap_or_else(|| "latest".to_owned());

@@ -1,4 +1,4 @@
-//! Sends a local directory or file to the registry, as the first content of a volume.
+//! Uploads a local directory or file to the registry, as the initial content of a volume.
 
 use std::fs::{File, Metadata};
 use std::io::{self, BufWriter, Read as _};
@@ -18,14 +18,14 @@ use walkdir::WalkDir;
 use super::push::{Content, send};
 use crate::failure::{Exit, Failure};
 
-/// Every task gets its own copy of what is read-only.
+/// The size limit for read-only content. It is lower because every task gets its own copy.
 const COPY_BYTES_MAX: u64 = 1 << 30;
 const DATA_BYTES_MAX: u64 = 20 << 30;
 const ENTRIES_MAX: usize = 1_000_000;
 
 struct Entry {
     path: PathBuf,
-    /// In the volume.
+    /// The entry's path inside the volume.
     name: PathBuf,
     metadata: Metadata,
 }
@@ -33,7 +33,7 @@ struct Entry {
 pub(crate) struct Files {
     seed: Seed,
     entries: Vec<Entry>,
-    /// It follows from names, content, modes and owners, and not from times.
+    /// A hash of the files' names, contents, modes and owners. Timestamps are not included.
     pub(crate) tag: String,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn hash_entry(
     Ok(())
 }
 
-/// Sockets, pipes and devices hold no data, and are left out.
+/// Lists the entries to upload. Sockets, pipes and devices hold no data, and are skipped.
 fn list(seed: &Seed) -> io::Result<Vec<Entry>> {
     let root = match seed.path.canonicalize() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -191,13 +191,13 @@ impl Files {
             .ne(self.entries.iter().map(version))
         {
             return Err(io::Error::other(
-                "it changed while it was read; stop what writes to it",
+                "it changed while it was read; stop the program that writes to it, and try again",
             ));
         }
         Ok(file)
     }
 
-    /// Returns the digest.
+    /// Uploads the files as an image, and returns the manifest's digest.
     pub(crate) async fn push(&self, client: &Client, repository: &str) -> Result<String, Failure> {
         let (file, path) = (
             self.pack().map_err(unreadable(&self.seed))?,

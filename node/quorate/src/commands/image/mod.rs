@@ -18,31 +18,31 @@ use crate::failure::{Exit, Failure};
 use crate::render::{Format, row, show_text, table, time};
 use crate::response::Typed;
 
-/// On a container whose image is only in the engine, so that a new image of that name is a new definition.
+/// A container label with the id of an image that exists only in the local Docker engine. Rebuilding the image then changes the definition.
 pub(super) const LOCAL_ID_LABEL: &str = "quorate.image-id";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImageCommand {
-    /// Send an image from this machine's Docker engine, and print its name for task definitions. Creates the repository if needed
+    /// Push an image from this machine's Docker, and print the name to use in task definitions. Creates the repository if needed
     Push {
-        /// As the engine knows it
+        /// Name of the image in the local Docker engine
         #[arg(value_name = "NAME[:TAG]")]
         image: String,
-        /// Its name in the registry [default: the same, without a registry's host]
+        /// Name to give the image in the registry [default: the local name without its registry host]
         #[arg(long = "as", value_name = "NAME[:TAG]")]
         target: Option<String>,
     },
     /// List images, and what uses each
     Ls {
-        /// Only this repository
+        /// List only the images of this repository
         repository: Option<String>,
     },
-    /// Remove a tag, or by digest an image with all its tags. An image goes with its last tag
+    /// Remove a tag, or remove an image and all its tags by digest. Removing the last tag removes the image
     Rm {
-        /// The image
+        /// Tag or digest of the image to remove
         #[arg(value_name = "NAME:TAG|NAME@DIGEST")]
         image: String,
-        /// Also if a task, a service or a schedule uses it
+        /// Remove the image even if a task, a service or a schedule uses it
         #[arg(long)]
         force: bool,
     },
@@ -72,7 +72,7 @@ pub(crate) async fn run(command: ImageCommand, client_args: &ClientArgs) -> Resu
     }
 }
 
-/// The repository, and the digest or else the tag.
+/// Splits an image name into its repository and its digest or tag.
 pub(super) fn split(image: &str) -> Result<(&str, &str), Failure> {
     let path = image
         .split_once('/')
@@ -125,7 +125,7 @@ async fn images(client: &Client, repository: &str) -> Result<Vec<admin::ImageSum
     .await
 }
 
-/// Newest first. A repository that does not exist has none.
+/// Lists a repository's images, newest first. The list is empty if the repository does not exist.
 pub(super) async fn stored(
     client: &Client,
     repository: &str,
@@ -149,7 +149,7 @@ pub(super) async fn find(
         .map(|it| it.digest))
 }
 
-/// A repository as task definitions name it.
+/// The repository's URI, for use in task definitions.
 pub(super) async fn uri(client: &Client, repository: &str) -> Result<String, Failure> {
     Ok(format!(
         "{}.dkr.ecr.{}.amazonaws.com/{repository}",
@@ -162,7 +162,7 @@ async fn is_in_registry(client: &Client, image: &str) -> Result<bool, Failure> {
     Ok(image.contains(".dkr.ecr.") && image.starts_with(&uri(client, "").await?))
 }
 
-/// What an image declares, if the cluster's registry or this machine's engine has it.
+/// Reads an image's ports and volumes, if the cluster's registry or the local Docker engine has the image.
 pub(super) async fn inspect(
     client: &Client,
     image: &str,
@@ -181,7 +181,10 @@ pub(super) async fn inspect_or_pull(
 ) -> Result<Option<quorate_agent::ImageFacts>, Failure> {
     let mut facts = inspect(client, image).await?;
     if facts.is_none() && !is_in_registry(client, image).await? {
-        push::progress(&format!("pulling {image:?} to read what it declares"), true);
+        push::progress(
+            &format!("pulling {image:?} to read its ports and volumes"),
+            true,
+        );
         let _ = std::process::Command::new("docker")
             .args(["pull", "--quiet", "--", image])
             .output();
@@ -267,7 +270,7 @@ async fn remove(
 ) -> Result<(), Failure> {
     let (repository, reference) = split(name)?;
     let mut found = images(client, repository).await?;
-    // The short digest that `ls` shows will do.
+    // The shortened digest that `image ls` prints is accepted too.
     found.retain(|it| {
         if is_tag(reference) {
             it.tags.iter().any(|tag| tag == reference)
@@ -287,7 +290,7 @@ async fn remove(
             Exit::Failed,
             format!("{name} is used by {}", image.used_by.join(", ")),
         )
-        .next("add --force to remove it all the same"));
+        .next("add --force to remove the image anyway"));
     }
     let id = if is_tag(reference) {
         json!({"imageTag": reference, "imageDigest": image.digest})

@@ -21,19 +21,19 @@ use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
 const PIECE_BYTES: u64 = 8 << 20;
-/// For a piece on a slow link, and for the nodes to copy a whole layer.
+/// The timeouts allow for uploading a chunk over a slow link, and for the nodes to replicate a whole layer.
 const PIECE_TIMEOUT: Duration = Duration::from_mins(5);
 const FINISH_TIMEOUT: Duration = Duration::from_hours(1);
-/// When a node fails, the push goes on at the next.
+/// Attempts for each push. After a node fails, the next attempt uses another node.
 const ATTEMPTS: usize = 3;
-/// The layers of this many of the newest images are recognized without being compressed again.
+/// The number of recent images that are searched for matching layers, which then need not be compressed again.
 const COMPARED_IMAGES: usize = 5;
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Pushed {
-    /// For task definitions.
+    /// The image reference to use in task definitions.
     pub(crate) image: String,
     pub(crate) digest: Digest,
     sent_bytes: u64,
@@ -54,9 +54,9 @@ pub(crate) async fn push(
         &mut file,
     ))
     .await;
-    if !exported
-        .map_err(|error| Failure::new(Exit::Failed, format!("read {source}")).because(error))?
-    {
+    if !exported.map_err(|error| {
+        Failure::new(Exit::Failed, format!("cannot read {source}")).because(error)
+    })? {
         return Err(Failure::new(
             Exit::NotFound,
             format!("this machine's Docker engine has no image {source}"),
@@ -80,11 +80,11 @@ pub(crate) async fn push(
 #[derive(Clone, Copy)]
 pub(super) enum Content<'a> {
     Image(&'a Archive),
-    /// A compressed archive, and what to call it.
+    /// A compressed archive, and its label in progress messages.
     Files(&'a std::fs::File, &'a str),
 }
 
-/// `None` for an image that is missing, or is an index.
+/// Reads an image's ports and volumes from the registry. Returns `None` if the image is missing or is a multi-platform index.
 pub(super) async fn facts(
     client: &Client,
     repository: &str,
@@ -155,7 +155,7 @@ pub(super) async fn send(
     }
 }
 
-/// A terminal gets every step on one line, and a log only the final ones.
+/// Prints progress. On a terminal, intermediate steps overwrite each other. Elsewhere only final steps are printed.
 pub(super) fn progress(text: &str, is_final: bool) {
     let _ = match (io::stderr().is_terminal(), is_final) {
         (true, true) => writeln!(io::stderr(), "\x1b[K{text}"),
@@ -176,7 +176,7 @@ fn next_piece(content: &mut impl Read) -> io::Result<Option<Bytes>> {
     Ok((content.take(PIECE_BYTES).read_to_end(&mut piece)? > 0).then(|| piece.into()))
 }
 
-/// One repository at one node.
+/// An authenticated client of one repository on one node.
 struct Remote<'a> {
     client: &'a Client,
     repository: &'a str,
@@ -354,7 +354,7 @@ impl<'a> Remote<'a> {
         Ok(known)
     }
 
-    /// The id of a new upload; `None` if the registry has the blob.
+    /// Starts an upload and returns its id, or `None` if the registry already has the blob. Creates the repository if needed.
     async fn begin(&self, digest: &Digest) -> Result<Option<String>, Failure> {
         let path = format!("blobs/uploads/?mount={digest}");
         let mut response = self.request(Method::POST, &path, Bytes::new()).await;
@@ -383,7 +383,7 @@ impl<'a> Remote<'a> {
             .and_then(|id| Some(id.to_str().ok()?.to_owned())))
     }
 
-    /// Returns its descriptor.
+    /// Uploads a blob unless the registry has it, and returns its OCI descriptor.
     async fn send_blob(
         &mut self,
         label: &str,

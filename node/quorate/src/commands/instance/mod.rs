@@ -21,12 +21,12 @@ use crate::response::{Typed, list_all};
 const CHANGED_AT_ONCE: usize = 10;
 /// Asks DescribeContainerInstances for `healthStatus`.
 const HEALTH: &str = "CONTAINER_INSTANCE_HEALTH";
-/// Between two looks at what still runs.
+/// The interval between polls.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
 type Instances = WithJson<ecs::DescribeContainerInstancesResponse>;
 
-/// What can be done with container instances.
+/// The subcommands for container instances.
 #[derive(Debug, Subcommand)]
 pub(crate) enum InstanceCommand {
     /// List the container instances of a cluster: connection, free CPU and memory, tasks
@@ -37,22 +37,22 @@ pub(crate) enum InstanceCommand {
     },
     /// Show container instances in full
     Describe(InstancesArgs),
-    /// Give instances no more tasks; the tasks of services move elsewhere, others run on
+    /// Stop placing tasks on instances, and move the tasks of services elsewhere. Standalone tasks keep running
     Drain(DrainArgs),
-    /// Give drained instances tasks again
+    /// Allow tasks to be placed on drained instances again
     Activate(InstancesArgs),
-    /// Say that silent machines are gone: their tasks become STOPPED at once, except those with a sticky volume
+    /// Declare disconnected instances lost. Their tasks become STOPPED immediately, except tasks with a sticky volume
     GiveUp(GiveUpArgs),
-    /// Retire machines for good: move their services away if they still run, then deregister them and revoke their keys
+    /// Remove instances permanently. Drains the instances that are still connected, then deregisters them and revokes their keys
     #[command(alias = "rm")]
     Remove(remove::RemoveArgs),
-    /// Patch instances zone by zone: drain, run a hook of the machine, wait until it is back, activate
+    /// Patch instances zone by zone. Each instance is drained, runs a hook from its agent's settings, and is activated when it is back
     Roll(super::roll::RollArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct InstancesArgs {
-    /// Ids, unique id prefixes or ARNs
+    /// Ids, unique id prefixes or ARNs of the instances
     #[arg(required = true, value_name = "INSTANCE")]
     instances: Vec<String>,
     /// Name or ARN of the cluster
@@ -64,27 +64,27 @@ pub(crate) struct InstancesArgs {
 pub(crate) struct DrainArgs {
     #[command(flatten)]
     which: InstancesArgs,
-    /// First move their sticky volumes to other instances
+    /// Move sticky volumes to other instances before draining
     #[arg(long)]
     move_volumes: bool,
-    /// Wait until no task is left on them
+    /// Wait until the instances have no tasks left
     #[arg(long)]
     wait: bool,
-    /// Seconds to wait
+    /// Timeout of --wait, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct GiveUpArgs {
-    /// Ids, unique id prefixes or ARNs
+    /// Ids, unique id prefixes or ARNs of the instances
     #[arg(
         value_name = "INSTANCE",
         required_unless_present = "disconnected",
         conflicts_with = "disconnected"
     )]
     instances: Vec<String>,
-    /// Every disconnected instance of the cluster
+    /// Give up every disconnected instance of the cluster
     #[arg(long)]
     disconnected: bool,
     /// Name or ARN of the cluster
@@ -236,14 +236,17 @@ async fn empty(client: &Client, args: &DrainArgs) -> Result<Instances, Failure> 
                 }
                 seen = format!("{left} tasks are left");
             }
-            // As during an election.
+            // Transient errors, as during an election, are retried.
             Err(error) if error.is_passing() => {}
             Err(error) => return Err(error.into()),
         }
         if Instant::now() + POLL_EVERY >= deadline {
-            let what = format!("not empty after {} s: {seen}", args.timeout);
+            let what = format!(
+                "the instances are not empty after {} s: {seen}",
+                args.timeout
+            );
             return Err(Failure::new(Exit::WaitTimedOut, what).next(
-                "`quorate task ls --instance INSTANCE` shows them; those of no service have to be stopped",
+                "`quorate task ls --instance INSTANCE` lists the remaining tasks. Stop standalone tasks with `quorate task stop`",
             ));
         }
         sleep(POLL_EVERY).await;
@@ -265,7 +268,7 @@ fn in_full(answer: &Instances) -> String {
         .join("\n")
 }
 
-/// The failures of an answer as one failure of the command.
+/// Combines the `failures` of a response into one error, if there are any.
 fn refused(answer: &Instances) -> Option<Failure> {
     let failures = &answer.failures;
     let one = |failure: &WithJson<ecs::Failure>| {
@@ -279,7 +282,7 @@ fn refused(answer: &Instances) -> Option<Failure> {
         missing if missing.iter().all(is_missing) => Exit::NotFound,
         _ => Exit::Failed,
     };
-    Some(Failure::new(exit, all).next("`quorate instance ls` shows the instances there are"))
+    Some(Failure::new(exit, all).next("`quorate instance ls` lists the instances"))
 }
 
 /// Every instance of a cluster, described.

@@ -1,4 +1,4 @@
-//! `quorate instance remove`: retires machines, dead or alive. An interrupted run continues when it is repeated.
+//! `quorate instance remove`: drains and deregisters instances, connected or not. Repeating an interrupted run completes it.
 
 use clap::Args;
 use quorate_client::Client;
@@ -15,7 +15,7 @@ use crate::response::Typed;
 pub(crate) struct RemoveArgs {
     #[command(flatten)]
     pub(super) which: InstancesArgs,
-    /// First move their sticky volumes to other instances
+    /// Move sticky volumes to other instances before the removal
     #[arg(long)]
     move_volumes: bool,
     /// Do not wait for tasks to move, and remove an instance even if it has the current copy of a sticky volume. No volume is deleted

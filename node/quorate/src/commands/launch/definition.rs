@@ -15,7 +15,7 @@ use crate::commands::image::{self, build, push};
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
-/// Which of several exposed ports serves HTTP.
+/// If an image exposes several ports, the first match in this list is assumed to serve HTTP.
 const USUAL_PORTS: [u16; 5] = [80, 8080, 8000, 3000, 5000];
 const RESERVED_MIB: u32 = 64;
 
@@ -43,10 +43,11 @@ impl LaunchArgs {
             return Ok(Some(path.canonicalize()?));
         }
         if self.source.starts_with(['.', '/']) || self.source.ends_with('/') {
-            return Err(
-                invalid(format!("{} is no directory with a Dockerfile", self.source))
-                    .next("for a Compose file, use `quorate up`"),
-            );
+            return Err(invalid(format!(
+                "{} is not a directory with a Dockerfile",
+                self.source
+            ))
+            .next("for a Compose file, use `quorate up`"));
         }
         Ok(None)
     }
@@ -66,7 +67,7 @@ impl LaunchArgs {
             .ok_or_else(|| invalid("name the service with --name"))
     }
 
-    /// `dev` shares this machine's engine, so it needs no push.
+    /// Builds, pulls or pushes the image as needed. `quorate dev` shares the local Docker engine, so a local image is not pushed to it.
     async fn image(
         &self,
         client: &Client,
@@ -107,7 +108,7 @@ impl LaunchArgs {
         Ok((image, facts))
     }
 
-    /// A process has no image. Only the sample and a command of this machine can run.
+    /// The process runtime cannot run images, so only the sample application or an explicit local command is accepted.
     fn image_of_process(&self) -> Result<(String, ImageFacts), Failure> {
         if self.command.is_empty()
             && self.source.split(':').next() != Some(crate::dev::sample::IMAGE)
@@ -139,7 +140,7 @@ impl LaunchArgs {
         Ok(all)
     }
 
-    /// Each names its version, so a new value is a change.
+    /// Resolves `--secret`. Each reference includes the secret's version, so that a new value changes the definition.
     async fn secrets(&self, client: &Client) -> Result<Vec<Value>, Failure> {
         let mut all = Vec::new();
         for given in &self.secret {
@@ -160,7 +161,7 @@ impl LaunchArgs {
         Ok(all)
     }
 
-    /// By path. One that the service has stays, so that a forgotten flag loses no data.
+    /// Maps container paths to volume names. The service's existing volumes are kept, so that a forgotten flag loses no data.
     fn volumes(
         &self,
         name: &str,
@@ -198,7 +199,7 @@ impl LaunchArgs {
         }
     }
 
-    /// `dev` may have no task network.
+    /// Builds the task definition. Under `quorate dev` it uses bridge mode, because there may be no task network.
     pub(super) async fn definition(
         &self,
         client: &Client,

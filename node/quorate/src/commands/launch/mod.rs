@@ -18,9 +18,9 @@ use crate::failure::{Exit, Failure};
 use crate::render::show_text;
 use crate::response::Typed;
 
-/// On a revision: a hash of all that was asked for.
+/// A tag on the task definition revision. It holds a hash of all launch options, to detect that nothing has changed.
 const HASH_TAG: &str = "quorate:launch-hash";
-/// AWS's usual name. If it does not exist, the caller's own rights count.
+/// The usual name of this role on AWS. If the role does not exist, the caller's own permissions apply.
 const ROLE: &str = "ecsInfrastructureRoleForExpressServices";
 
 #[derive(Args, Debug)]
@@ -28,37 +28,38 @@ pub(crate) struct LaunchArgs {
     /// An image, or a directory with a Dockerfile
     #[arg(value_name = "IMAGE|DIRECTORY")]
     source: String,
-    /// The service [default: the image's or the directory's name]
+    /// Name of the service [default: the name of the image or the directory]
     #[arg(long)]
     name: Option<String>,
     /// Name of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
-    /// The port on which the container serves HTTP [default: the one that the image exposes, or 80]. It is also in $PORT
+    /// Port on which the container serves HTTP. The container receives it in $PORT [default: the port that the image exposes, or 80]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     container_port: Option<u16>,
-    /// A variable; without a value, this shell's (repeatable)
+    /// Set an environment variable (repeatable). Without a value, the value is taken from your shell
     #[arg(long, short, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// Variables, as in Compose's env_file (repeatable)
+    /// Read environment variables from a file in the format of Compose's env_file (repeatable)
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
-    /// A variable, or a file at an absolute path, with a secret of `quorate secret set` (repeatable)
+    /// Give the container a secret that `quorate secret set` stored (repeatable). NAME is an environment variable, or the
+    /// absolute path of a file
     #[arg(long, value_name = "NAME=SECRET")]
     secret: Vec<String>,
-    /// A path whose data is kept in a sticky volume. The image's own volumes are kept too (repeatable)
+    /// Keep the data at this container path in a sticky volume (repeatable). Volumes that the image declares are always kept
     #[arg(long, short, value_name = "[NAME:]PATH")]
     volume: Vec<String>,
-    /// The name in the URL [default: one below the load balancer's]
+    /// Host name in the service's URL [default: a subdomain of the load balancer's name]
     #[arg(long, value_name = "NAME", value_parser = super::service::expose::host_name)]
     host: Option<String>,
     /// The port in the URL [default: 80, or 443 with --tls; 6578 or 6579 under `quorate dev`]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Serve HTTPS, with a certificate that names the host, or else a new one
+    /// Serve HTTPS. Uses an existing certificate for the host name, or requests a new certificate
     #[arg(long)]
     tls: bool,
-    /// A path that answers 200 to 399 when a task is healthy. For /, any answer below 500 counts
+    /// Path for HTTP health checks. A status from 200 to 399 is healthy. For the path /, any status below 500 is healthy
     #[arg(long, value_name = "PATH", default_value = "/")]
     health_path: String,
     /// The number of tasks
@@ -67,13 +68,13 @@ pub(crate) struct LaunchArgs {
     /// The memory limit of a task [default: none]
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
-    /// Build and deploy also if nothing has changed, which pulls the tag again
+    /// Build and deploy even if nothing has changed. This pulls the image tag again
     #[arg(long)]
     force: bool,
     /// Seconds to wait until the URL answers
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
-    /// In place of the image's command
+    /// Command to run instead of the image's command, after `--`
     #[arg(last = true)]
     command: Vec<String>,
 }
@@ -111,7 +112,7 @@ fn address_of(service: &ecs::Service) -> &str {
 }
 
 impl LaunchArgs {
-    /// A service keeps its address unless a flag is about it.
+    /// The address to request. An existing service keeps its address unless `--host`, `--port` or `--tls` is given.
     fn address(&self, before: Option<&ecs::Service>, is_dev: bool) -> String {
         if let (Some(service), None, None, false) = (before, &self.host, self.port, self.tls) {
             return address_of(service).to_owned();
@@ -161,7 +162,9 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
         Some(it) if it.resource_management_type != "ECS" => {
             return Err(Failure::new(
                 Exit::Usage,
-                format!("the service {name} exists, and was not launched"),
+                format!(
+                    "the service {name} already exists, and `quorate launch` did not create it"
+                ),
             )
             .next("choose another --name, or use `quorate deploy`"));
         }
@@ -200,12 +203,12 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
         .unwrap_or_default();
     let (url, fetched) = Box::pin(wait::until_it_answers(&client, args, &service)).await?;
     say(&format!(
-        "it answers with status {}; `quorate logs {name}` shows its output",
+        "the service answers with status {}; `quorate logs {name}` shows its output",
         fetched.status
     ));
     if !fetched.resolves {
         say(&format!(
-            "its name does not resolve on this machine: point it at {}",
+            "the host name does not resolve on this machine: add a DNS record that points to {}",
             fetched.address
         ));
     }

@@ -13,7 +13,7 @@ use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
 const POLL: Duration = Duration::from_millis(250);
-/// Before this, what it waits for is the usual.
+/// No progress is printed for this long, because a short wait is normal.
 const QUIET: Duration = Duration::from_secs(8);
 
 pub(super) async fn until_it_answers(
@@ -38,7 +38,7 @@ pub(super) async fn until_it_answers(
         String::new(),
     );
     loop {
-        let stage = progress.look(client).await?;
+        let stage = progress.poll(client).await?;
         let (mut targets, other) = (
             health(client, &groups[0]).await?,
             health(client, &groups[1]).await?,
@@ -47,7 +47,7 @@ pub(super) async fn until_it_answers(
             groups.reverse();
         }
         targets.extend(other);
-        // With no other deployment, whatever answers is new.
+        // If there is only one deployment, any healthy target is a new task.
         if stage == Stage::Stable
             || service.deployments.len() == 1
                 && targets.iter().any(|it| it.target_health.state == "healthy")
@@ -59,7 +59,7 @@ pub(super) async fn until_it_answers(
             .find(|it| matches!(&*it.target_health.state, "initial" | "unhealthy"))
         {
             Some(it) => format!(
-                "it runs, and does not answer yet ({}). It must listen on 0.0.0.0 at --container-port",
+                "the task is running, but does not answer yet ({}). It must listen on 0.0.0.0 at --container-port",
                 it.target_health.description
             ),
             None => progress.detail.clone(),

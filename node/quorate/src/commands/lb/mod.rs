@@ -23,18 +23,18 @@ pub(crate) enum LbCommand {
     Ls,
     /// Show a balancer's listeners, rules and targets, and why a target is unhealthy
     Describe {
-        /// Its name
+        /// Name or ARN of the load balancer
         name: String,
     },
-    /// Show or change the settings of all balancers; an empty value resets one
+    /// Show or change the settings that all load balancers share. An empty value resets a setting
     Configure {
-        /// The domain of the names of new balancers [default: elb.internal]
+        /// Domain under which new load balancers get their DNS names [default: elb.internal]
         #[arg(long, value_name = "NAME")]
         domain: Option<String>,
-        /// Order requested certificates here, not from the cluster's CA. This accepts the directory's terms of service
+        /// ACME directory from which to order certificates instead of the cluster's CA. Setting it accepts the directory's terms of service
         #[arg(long, value_name = "URL")]
         acme_directory: Option<String>,
-        /// A PEM file with the roots that the directory's own certificate is verified with [default: the nodes' system roots]
+        /// PEM file with the root certificates for verifying the ACME server [default: the nodes' system roots]
         #[arg(long, value_name = "FILE", requires = "acme_directory")]
         acme_roots: Option<PathBuf>,
     },
@@ -66,7 +66,8 @@ pub(crate) async fn run(command: LbCommand, client_args: &ClientArgs) -> Result<
         } => {
             let read = |path: PathBuf| {
                 std::fs::read_to_string(&path).map_err(|error| {
-                    Failure::new(Exit::Usage, format!("read {}", path.display())).because(error)
+                    Failure::new(Exit::Usage, format!("cannot read {}", path.display()))
+                        .because(error)
                 })
             };
             let roots = acme_roots
@@ -171,10 +172,10 @@ pub(crate) async fn target_groups(
     .await
 }
 
-/// A resource with those that belong to it.
+/// A resource with its children, such as a listener with its rules.
 type WithParts<T, P> = (WithJson<T>, Vec<WithJson<P>>);
 
-/// A balancer with all that it routes by and to.
+/// A load balancer with its listeners, rules, target groups and targets.
 struct Described {
     balancer: WithJson<elbv2::LoadBalancer>,
     listeners: Vec<WithParts<elbv2::Listener, elbv2::Rule>>,
@@ -205,7 +206,7 @@ impl Described {
     }
 }
 
-/// By name or ARN.
+/// Describes the load balancer with this name or ARN.
 async fn describe(client: &Client, name: &str) -> Result<Described, Failure> {
     let found = balancers(client)
         .await?

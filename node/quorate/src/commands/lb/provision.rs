@@ -1,4 +1,5 @@
-//! Finds or creates what puts a target group on a port of the shared balancer. Every step can be repeated.
+//! Finds or creates the resources that expose a target group on the shared load balancer: listeners, rules, certificates and
+//! security groups. Every step is idempotent.
 
 use quorate_client::{Client, ClientError};
 use quorate_resources::elbv2::{NOT_EXPOSED, SHARED_BALANCER as BALANCER};
@@ -10,7 +11,7 @@ use super::{balancers, elb, listeners, rules, target_groups};
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
-/// Of a name's 32 characters, the rest are a hyphen and a hash.
+/// The length of a name's readable part. With a hyphen and the hash, the name reaches the limit of 32 characters.
 const NAME_KEPT: usize = 23;
 const CHALLENGE_PORT: u16 = 80;
 
@@ -54,7 +55,7 @@ pub(crate) fn only_group(response: Value) -> Result<String, ClientError> {
     Ok(groups.pop().unwrap_or_default().value.target_group_arn)
 }
 
-/// The ARN of an HTTP target group. Without a path, any answer to `/` below 500 is healthy.
+/// Finds or creates an HTTP target group, and returns its ARN. Without `health_path`, any status below 500 for `/` is healthy.
 pub(crate) async fn group(
     client: &Client,
     name: &str,
@@ -89,7 +90,7 @@ pub(crate) async fn group(
     only_group(elb(client, operation, body).await?)
 }
 
-/// The listener on a port. A new one answers 404.
+/// Finds or creates the listener on a port. A new listener responds with 404 by default.
 pub(crate) async fn listener(
     client: &Client,
     balancer: &elbv2::LoadBalancer,
@@ -151,7 +152,7 @@ fn port_taken(error: ClientError) -> Failure {
     }
 }
 
-/// Empty for a caller who may not read them.
+/// Reads the load balancing settings. They are empty if the caller may not read them.
 pub(crate) async fn settings(client: &Client) -> admin::LoadBalancing {
     client
         .call_quorate("DescribeLoadBalancing", json!({}))
@@ -160,7 +161,7 @@ pub(crate) async fn settings(client: &Client) -> admin::LoadBalancing {
         .unwrap_or_default()
 }
 
-/// The ARN of a certificate that names the host, imported or requested. An ACME directory gets a listener for its challenges first.
+/// Finds or requests a certificate for the host, and returns its ARN. With ACME, it first opens a listener for the HTTP challenges.
 pub(crate) async fn certificate(
     client: &Client,
     balancer: &elbv2::LoadBalancer,
@@ -191,7 +192,7 @@ pub(crate) async fn certificate(
     })
 }
 
-/// An issued one, or else one that is pending.
+/// Finds a certificate that covers `name`. An issued certificate is preferred to a pending certificate.
 pub(crate) async fn find_certificate(
     client: &Client,
     name: &str,
@@ -220,7 +221,8 @@ pub(crate) async fn find_certificate(
     }
 }
 
-/// Forwards a host's requests to the group, or without a host all that no rule takes. A rule for a group that `is_abandoned` is taken over.
+/// Routes the requests for `host` to the target group. Without a host, it sets the listener's default action. An existing rule is
+/// reused if `is_abandoned` is true for that rule's target group.
 pub(crate) async fn route(
     client: &Client,
     listener: &elbv2::Listener,
@@ -317,7 +319,8 @@ fn takes_all(rule: &elbv2::Rule, host: Option<&str>) -> bool {
         })
 }
 
-/// A free priority just before the first rule that would take the host's requests, or else after every rule. Rules move back if need be.
+/// Frees and returns the priority just before the first rule that would match the host's requests, or else after every rule.
+/// Later rules are renumbered if needed.
 async fn make_room(
     client: &Client,
     rules: &[WithJson<elbv2::Rule>],
@@ -344,7 +347,7 @@ async fn make_room(
     let moved = Vec::from_iter(
         adjacent.map(|((own, rule), _)| json!({"RuleArn": rule.rule_arn, "Priority": own + 1})),
     );
-    // From the last, so that their order never changes.
+    // Renumber from the last rule to the first, so that their order never changes.
     for pair in moved.iter().rev() {
         elb(
             client,
@@ -356,7 +359,7 @@ async fn make_room(
     Ok(priority)
 }
 
-/// The groups that a service names, or else the default one of its subnets' VPC.
+/// The service's security groups, or else the default security group of its subnets' VPC.
 pub(crate) async fn security_groups(
     client: &Client,
     network: &ecs::AwsVpcConfiguration,
@@ -432,7 +435,8 @@ pub(crate) async fn allow(
             json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "UserIdGroupPairs": [{"GroupId": own}]}),
         ),
     ];
-    // A balancer without groups accepts everyone. One that has some may have been narrowed on purpose.
+    // A load balancer without security groups accepts everyone, so its first group does too. Existing groups are not widened,
+    // because they may have been narrowed on purpose.
     let mut attached = balancer.security_groups.clone();
     for (group, rule) in rules.into_iter().skip(usize::from(!attached.is_empty())) {
         match ec2(

@@ -14,20 +14,21 @@ use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
-/// The proxies report a port that is taken within this time. Before that, its holder could answer in their place.
+/// The time within which proxies report that a port is in use. An earlier fetch could get its response from the other program on that port.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(500);
 const FETCH_LIMIT: Duration = Duration::from_secs(10);
-/// How long the URL may fail once all behind it is ready.
+/// How long fetching the URL may keep failing after the certificate and a target are ready.
 const READY_LIMIT: Duration = Duration::from_secs(20);
 /// After a change of the ACME settings, a failed order is repeated within this time.
 const REORDER_LIMIT: Duration = Duration::from_secs(30);
 const ADDRESSES_MAX: usize = 3;
 const NOT_ISSUED: &str = "The certificate is not issued yet.";
 
+/// An exposed service and the URL at which it should respond.
 pub(crate) struct Site<'a> {
     pub(crate) client: &'a Client,
-    /// As it was before the group was added.
+    /// The service as it was before the target group was attached.
     pub(crate) service: &'a ecs::Service,
     pub(crate) group: &'a str,
     pub(crate) name: &'a str,
@@ -38,7 +39,7 @@ pub(crate) struct Site<'a> {
 pub(crate) struct Fetched {
     pub(crate) address: IpAddr,
     pub(crate) status: u16,
-    /// The name leads to the balancer on this machine.
+    /// Whether this machine resolves the host name to the load balancer.
     pub(crate) resolves: bool,
 }
 
@@ -62,7 +63,7 @@ impl Site<'_> {
                     Exit::WaitTimedOut,
                     format!("the service does not answer yet: {waiting}"),
                 )
-                .next("run the command again to go on waiting"));
+                .next("run the command again to keep waiting"));
             }
             if waiting != shown {
                 eprint!("{}", escape::lines(&format!("waiting: {waiting}\n")));
@@ -72,10 +73,10 @@ impl Site<'_> {
         }
     }
 
-    /// Where the listener is served.
+    /// Returns the IP addresses that serve the listener.
     async fn addresses(&self) -> Result<Vec<IpAddr>, Failure> {
         let state = provision::balancer(self.client).await?.state;
-        // The reason of an active balancer starts with its floating address.
+        // If an active load balancer has a floating address, its state's reason starts with that address.
         if let Some(Ok(floating)) = state.reason.split(' ').next().map(str::parse) {
             return Ok(vec![floating]);
         }
@@ -108,7 +109,8 @@ impl Site<'_> {
             .collect())
     }
 
-    /// A failure counts only if `is_late`, because it may be from before a correction.
+    /// Returns why the certificate is not ready, if it is not. A failed order is an error only if `is_late`, because the failure
+    /// may predate a correction of the settings.
     async fn certificate_wait(&self, is_late: bool) -> Result<Option<String>, Failure> {
         let Some(arn) = self.certificate else {
             return Ok(None);
@@ -120,12 +122,12 @@ impl Site<'_> {
                 why => Err(Failure::new(Exit::Failed, format!("the certificate was not issued: {why}"))
                     .next(format!("check `quorate lb configure`, and that the CA can reach {} on port 80; the order is repeated, with growing pauses", self.name))),
             },
-            // The fetch shows whether it is served.
+            // Other errors are ignored, because fetching the URL shows whether the certificate is served.
             _ => Ok(None),
         }
     }
 
-    /// `failed_before` keeps the number of tasks that had failed at the first call.
+    /// Returns a progress message while no target is healthy. `failed_before` stores the number of failed tasks at the first call.
     async fn target_wait(
         &self,
         failed_before: &mut Option<i64>,
@@ -162,10 +164,10 @@ impl Site<'_> {
                 Exit::Failed,
                 "the service is behind the balancer, but its desired count is 0",
             )
-            .next("scale it, and run the command again"));
+            .next("raise the service's desired count, and run the command again"));
         }
         if failed > *failed_before.get_or_insert(failed) {
-            // Otherwise the service would go on replacing tasks that fail this group's checks.
+            // Detach the new target group. Otherwise the service would keep replacing tasks that fail the group's health checks.
             let before = &self.service.load_balancers;
             if before.iter().all(|one| one.target_group_arn != self.group) {
                 self.client.call("UpdateService", json!({"cluster": service.cluster_arn, "service": service.service_arn, "loadBalancers": before})).await?;
@@ -174,7 +176,7 @@ impl Site<'_> {
                 .find(|message| message.contains("unhealthy"))
                 .unwrap_or(newest);
             return Err(Failure::new(Exit::Failed, format!("a new task has failed: {why}"))
-                .next("check that it listens on all addresses at --container-port, or set --health-path"));
+                .next("check that the container listens on all addresses at --container-port, or set --health-path"));
         }
         Ok(Some(format!(
             "no task is healthy yet: {}",
@@ -184,7 +186,7 @@ impl Site<'_> {
         )))
     }
 
-    /// The ingress instances come first, because the name may still lead to the service's old home.
+    /// Fetches the URL. The ingress instances are tried before DNS, because the name may still point to where the service ran before.
     async fn fetch(&self, ingress: Vec<IpAddr>) -> Result<Fetched, String> {
         let name = self.name.replace(['*', '?'], "a");
         let resolved: Vec<IpAddr> = match name.ends_with(".localhost") {

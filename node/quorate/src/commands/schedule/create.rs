@@ -17,42 +17,42 @@ use crate::response::Typed;
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("when").required(true)))]
 pub(crate) struct CreateArgs {
-    /// NAME or GROUP/NAME
+    /// Name of the schedule, as NAME or GROUP/NAME
     #[arg(value_parser = Source::parse)]
     name: Source,
-    /// family, for its newest revision at each run; family:revision or ARN
+    /// Task definition to run: family, family:revision or ARN. With only a family, each run uses the newest revision
     definition: String,
-    /// AWS's six fields, such as '0 3 * * ? *' or '0/15 8-17 ? * MON-FRI *'
+    /// Run on a cron schedule with AWS's six fields, such as '0 3 * * ? *' or '0/15 8-17 ? * MON-FRI *'
     #[arg(long, group = "when", value_name = "FIELDS")]
     cron: Option<String>,
-    /// Now, and then at this interval of whole minutes, such as 15m or 6h
+    /// Run now, and then at this interval of whole minutes, such as 15m or 6h
     #[arg(long, group = "when", value_name = "SPAN")]
     every: Option<SignedDuration>,
-    /// Once, such as 2030-01-31T18:00:00
+    /// Run once at this time, such as 2030-01-31T18:00:00
     #[arg(long, group = "when", value_name = "TIME")]
     once: Option<String>,
-    /// Of --cron and --once, such as Europe/Berlin
+    /// Time zone for --cron and --once, such as Europe/Berlin
     #[arg(long, default_value = "UTC", value_name = "ZONE")]
     time_zone: String,
     /// Name or ARN of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
-    /// What a run does while an earlier one has not ended [default: allow]
+    /// What to do if a run is due while an earlier run has not ended [default: allow]
     #[arg(long, value_parser = ["allow", "skip", "replace"])]
     overlap: Option<String>,
-    /// What becomes of the occurrences that an outage has missed [default: run-once]
+    /// What to do about runs that were missed during an outage [default: run-once]
     #[arg(long, value_parser = ["run-once", "skip"])]
     missed: Option<String>,
     /// Stop a task that has run this long, such as 30m
     #[arg(long, value_name = "SPAN")]
     time_limit: Option<String>,
-    /// How long a run waits for room, from 1m to 24h
+    /// How long a run waits for free capacity, from 1m to 24h
     #[arg(long, value_name = "SPAN", default_value = "24h")]
     deadline: SignedDuration,
     /// Subnet of an awsvpc task (repeatable)
     #[arg(long, value_name = "ID")]
     subnet: Vec<String>,
-    /// Its security group (repeatable)
+    /// Security group of an awsvpc task (repeatable)
     #[arg(long, value_name = "ID", requires = "subnet")]
     security_group: Vec<String>,
     /// Name of the role that starts the task. The default is created if it does not exist
@@ -97,7 +97,7 @@ impl CreateArgs {
         if (definition.network_mode == "awsvpc") == self.subnet.is_empty() {
             return Err(Failure::new(
                 Exit::Failed,
-                "a definition with the network mode awsvpc needs --subnet, and no other can have it",
+                "a task definition with the network mode awsvpc needs --subnet, and other network modes do not allow it",
             ));
         }
         if needs_fargate(definition, Some(cluster)) {
@@ -119,7 +119,7 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
     let Source::Schedule { group, name } = &args.name else {
         return Err(
             Failure::new(Exit::Failed, "this creates schedules, not rules")
-                .next("aws events put-rule"),
+                .next("create a rule with `aws events put-rule`"),
         );
     };
     let definition = client

@@ -14,28 +14,28 @@ use crate::failure::{Exit, Failure};
 use crate::render::{show, show_text};
 use crate::response::Typed;
 
-/// What can be done with schedules.
+/// The subcommands for schedules.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScheduleCommand {
-    /// Start a task at set times
+    /// Create a schedule that starts a task at set times
     Create(Box<create::CreateArgs>),
     /// List schedules and rules, with their next and last runs
     Ls,
     /// Show the next occurrences and the recent runs
     Describe(Named),
-    /// Start a run now, also while it is paused
+    /// Start a run now, even if the schedule is paused
     Run(Named),
-    /// Start no more runs until it is resumed
+    /// Pause a schedule, so that it starts no runs
     Pause(Named),
-    /// Go on from the next occurrence
+    /// Resume a paused schedule from its next occurrence
     Resume(Named),
-    /// Delete it with its history. Tasks that run go on
+    /// Delete a schedule and its history. Running tasks are not stopped
     Rm(Named),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct Named {
-    /// NAME, GROUP/NAME, or rule:NAME for an EventBridge rule
+    /// Name of the schedule, as NAME or GROUP/NAME. Use rule:NAME for an EventBridge rule
     #[arg(value_parser = Source::parse)]
     name: Source,
 }
@@ -59,7 +59,7 @@ impl Source {
         }
     }
 
-    /// The request of Quorate's own operations.
+    /// The request body that identifies this schedule or rule in Quorate's own operations.
     fn request(&self) -> Value {
         json!({"source": match self {
             Self::Schedule { group, name } => format!("schedule/{group}/{name}"),

@@ -85,7 +85,7 @@ pub(super) fn in_full(answer: &admin::ScheduleList) -> String {
 pub(super) fn queued(answer: &admin::QueuedRuns) -> String {
     let numbers: Vec<String> = answer.runs.iter().map(u64::to_string).collect();
     if numbers.is_empty() {
-        return "it has no target\n".to_owned();
+        return "no run was queued, because the rule has no target\n".to_owned();
     }
     format!(
         "queued run {}; `quorate schedule describe` shows its outcome\n",

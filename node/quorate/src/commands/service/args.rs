@@ -11,34 +11,35 @@ use crate::input_file;
 /// The flags of `create` and `update`. A member without a flag is not sent, so the cluster's default applies.
 #[derive(Args, Debug, Default)]
 pub(super) struct ServiceArgs {
-    /// Definition to run: family, family:revision or ARN
+    /// Task definition to run: family, family:revision or ARN
     #[arg(long, value_name = "DEFINITION")]
     pub(super) task_definition: Option<String>,
-    /// How many tasks
+    /// Number of tasks to keep running
     #[arg(long, value_name = "N")]
     pub(super) desired_count: Option<u32>,
-    /// Percent of the desired count that stay healthy while tasks are replaced
+    /// Minimum number of healthy tasks during a deployment, as a percentage of the desired count
     #[arg(long, value_name = "PERCENT")]
     min: Option<u32>,
-    /// Percent of the desired count that there may be while tasks are replaced
+    /// Maximum number of tasks during a deployment, as a percentage of the desired count
     #[arg(long, value_name = "PERCENT")]
     max: Option<u32>,
-    /// Where tasks go: spread:FIELD, binpack:cpu, binpack:memory, random; in order of weight (repeatable), or none
+    /// Placement strategy: spread:FIELD, binpack:cpu, binpack:memory or random (repeatable, most important first). `none` removes
+    /// all strategies
     #[arg(long = "strategy", value_name = "TYPE[:FIELD]", value_parser = strategy)]
     strategies: Vec<Value>,
-    /// Where tasks may go: distinctInstance, memberOf:EXPRESSION (repeatable), or none
+    /// Placement constraint: distinctInstance or memberOf:EXPRESSION (repeatable). `none` removes all constraints
     #[arg(long = "constraint", value_name = "TYPE[:EXPRESSION]", value_parser = constraint)]
     constraints: Vec<Value>,
-    /// Give up a deployment whose tasks do not start; `=false` never does
+    /// Fail a deployment whose tasks do not start. Use --circuit-breaker=false to turn this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     circuit_breaker: Option<bool>,
-    /// The same, and then go back to what ran before
+    /// Turn on the circuit breaker, and roll back a deployment that fails. Use --rollback=false to turn rollbacks off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rollback: Option<bool>,
     /// Allow `quorate exec` and `quorate port-forward` for tasks that start from now on
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     enable_execute_command: Option<bool>,
-    /// All of the request as JSON or YAML, as for `aws ecs ... --cli-input-json` (`-`: standard input); flags win over it
+    /// JSON or YAML file with the request, as for `aws ecs ... --cli-input-json`. Flags override the file. Use `-` for standard input
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Name or ARN of the cluster [default: default]
@@ -47,7 +48,7 @@ pub(super) struct ServiceArgs {
 }
 
 impl ServiceArgs {
-    /// The request, but for what its operation alone takes.
+    /// Builds the request from `--file` and the shared flags. The caller adds the members that are specific to its operation.
     pub(super) fn members(&self, operation: &str) -> Result<Map<String, Value>, Failure> {
         let Some(file) = &self.file else {
             return Ok(self.over(Map::new()));
@@ -117,7 +118,7 @@ fn put<const N: usize>(members: &mut Map<String, Value>, given: [(&str, Option<V
     }
 }
 
-/// The object of that name, taken out; empty if there is none.
+/// Removes and returns the object `member`. Returns an empty object if it is missing.
 fn taken(members: &mut Map<String, Value>, member: &str) -> Map<String, Value> {
     match members.remove(member) {
         Some(Value::Object(object)) => object,
@@ -125,7 +126,7 @@ fn taken(members: &mut Map<String, Value>, member: &str) -> Map<String, Value> {
     }
 }
 
-/// The rules that were named; `none` among them stands for an empty list.
+/// The placement rules as a JSON list, or `None` if no flag was given. The value `none` adds no rule, so alone it gives an empty list.
 fn rules(named: &[Value]) -> Option<Value> {
     let rules: Vec<&Value> = named.iter().filter(|rule| !rule.is_null()).collect();
     (!named.is_empty()).then(|| json!(rules))
@@ -143,7 +144,7 @@ fn constraint(text: &str) -> Result<Value, String> {
 fn rule(text: &str, member: &str) -> Result<Value, String> {
     match text.split_once(':') {
         _ if text == "none" => Ok(Value::Null),
-        None if text.is_empty() => Err("it is empty".to_owned()),
+        None if text.is_empty() => Err("the value is empty".to_owned()),
         None => Ok(json!({"type": text})),
         Some((kind, rest)) => Ok(json!({"type": kind, member: rest})),
     }

@@ -17,30 +17,30 @@ const ACTIVITIES_SHOWN: u32 = 10;
 
 #[derive(Args, Debug)]
 pub(crate) struct AutoscaleArgs {
-    /// Name or ARN. Without other flags, its scaling is shown
+    /// Name or ARN of the service. Without other flags, the command shows the service's current scaling
     service: String,
     /// Name or ARN of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
-    /// Fewest tasks
+    /// Minimum number of tasks
     #[arg(long)]
     min: Option<u32>,
-    /// Most tasks
+    /// Maximum number of tasks
     #[arg(long)]
     max: Option<u32>,
     /// Keep the average CPU use near this percentage of what a task reserves
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..))]
     cpu: Option<u32>,
-    /// The same for memory
+    /// Keep the average memory use near this percentage of what a task reserves
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..))]
     memory: Option<u32>,
     /// Keep each task near this many requests a minute from the service's load balancer
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     requests: Option<u32>,
-    /// For those policies: how long the load must stay low before tasks are removed [default: 300]
+    /// How long the load must stay low before tasks are removed. Requires --cpu, --memory or --requests [default: 300]
     #[arg(long, value_name = "SECONDS")]
     scale_in_cooldown: Option<u32>,
-    /// Remove the target, its policies and its scheduled actions. The desired count stays
+    /// Turn autoscaling off, and remove its policies and scheduled actions. The desired count is kept
     #[arg(long, conflicts_with_all = ["min", "max", "cpu", "memory", "requests", "scale_in_cooldown"])]
     off: bool,
 }
@@ -99,7 +99,7 @@ pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, 
     Ok(shown)
 }
 
-/// Those that the flags ask for, by name.
+/// Returns the name and configuration of each policy that the flags request.
 async fn policies(
     args: &AutoscaleArgs,
     service: &ecs::Service,

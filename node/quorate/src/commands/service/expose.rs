@@ -16,24 +16,24 @@ use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExposeArgs {
-    /// Its name or ARN
+    /// Name or ARN of the service
     service: String,
-    /// Its cluster
+    /// Name or ARN of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
     /// The port that clients connect to [default: 80, or 443 with --tls]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Take only the requests for this name, so that services can share a port
+    /// Route only requests for this host name to the service, so that several services can share a port
     #[arg(long, value_name = "NAME", value_parser = host_name)]
     host: Option<String>,
-    /// Serve HTTPS, with a certificate that names the host, or else a new one
+    /// Serve HTTPS. Uses an existing certificate for the host name, or requests a new certificate
     #[arg(long)]
     tls: bool,
     /// The port in the container [default: the first TCP port of the task definition]
     #[arg(long, value_name = "PORT")]
     container_port: Option<u16>,
-    /// A path that answers 200 to 399 when a task is healthy [default: any answer to / below 500]
+    /// Path for HTTP health checks. A status from 200 to 399 is healthy [default: /, where any status below 500 is healthy]
     #[arg(long, value_name = "PATH")]
     health_path: Option<String>,
     /// Seconds to wait until the URL answers
@@ -274,7 +274,7 @@ fn group_name(service: &ecs::Service, target_type: &str, port: u16) -> String {
     )
 }
 
-/// The URL has the first line to itself.
+/// Renders the result, with the URL alone on the first line.
 pub(super) fn report(answer: &Exposed) -> String {
     let outcome = match &answer.fetched {
         None => {

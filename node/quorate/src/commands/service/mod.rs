@@ -1,4 +1,4 @@
-//! `quorate service`: what is to be kept running.
+//! `quorate service`: creates, updates, lists, describes and deletes ECS services.
 
 mod args;
 mod autoscale;
@@ -22,23 +22,23 @@ use crate::failure::{Exit, Failure};
 use crate::render::{Format, show, show_text};
 use crate::response::{Typed, list_all};
 
-/// A creation is asked for again for so long; an election is over by then.
+/// How long CreateService is retried. This outlasts an election.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
 /// ECS's limit for one GetTaskProtection.
 const PROTECTION_AT_ONCE: usize = 100;
 
-/// What can be done with services.
+/// The subcommands for services.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceCommand {
-    /// Keep tasks of a definition running
+    /// Create a service, which keeps a number of tasks running
     Create(CreateArgs),
-    /// Change a service: what is not said stays
+    /// Update a service. Settings that you omit keep their values
     Update(UpdateArgs),
     /// Put a service behind a load balancer, and print its URL
     Expose(expose::ExposeArgs),
     /// Scale a service with its load, or show how it is scaled
     Autoscale(autoscale::AutoscaleArgs),
-    /// List the services of a cluster: tasks, definition, how far its deployment is
+    /// List the services of a cluster with their task counts, task definitions and deployment status
     Ls {
         /// Name or ARN of the cluster
         #[arg(long, default_value = "default")]
@@ -46,7 +46,7 @@ pub(crate) enum ServiceCommand {
     },
     /// Show services in full: tasks, deployments, newest events, placement, protected tasks
     Describe {
-        /// Names or ARNs
+        /// Names or ARNs of the services
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
         /// Name or ARN of the cluster
@@ -55,12 +55,12 @@ pub(crate) enum ServiceCommand {
     },
     /// Delete a service; its tasks are stopped
     Delete {
-        /// Name or ARN
+        /// Name or ARN of the service
         service: String,
         /// Name or ARN of the cluster
         #[arg(long, default_value = "default")]
         cluster: String,
-        /// Also where its desired count is not 0
+        /// Delete the service even if its desired count is not 0
         #[arg(long)]
         force: bool,
     },
@@ -68,10 +68,10 @@ pub(crate) enum ServiceCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// Up to 255 letters, digits, `-` and `_`
+    /// Name of the service: up to 255 letters, digits, `-` and `_`
     #[arg(required_unless_present = "file")]
     name: Option<String>,
-    /// One task on each instance that can take it, in place of a desired count
+    /// Run one task on every eligible instance, instead of a desired count
     #[arg(long, conflicts_with = "desired_count")]
     daemon: bool,
     #[command(flatten)]
@@ -82,10 +82,10 @@ pub(crate) struct CreateArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdateArgs {
-    /// Name or ARN
+    /// Name or ARN of the service
     #[arg(required_unless_present = "file")]
     service: Option<String>,
-    /// Replace all tasks, also where nothing that they run changes
+    /// Replace all tasks even if the task definition has not changed
     #[arg(long)]
     force_new_deployment: bool,
     #[command(flatten)]
@@ -96,10 +96,10 @@ pub(crate) struct UpdateArgs {
 
 #[derive(Args, Debug)]
 struct WaitArgs {
-    /// Wait until all tasks are of the newest deployment, and healthy
+    /// Wait until the deployment is complete and all tasks are healthy
     #[arg(long)]
     wait: bool,
-    /// Seconds to wait
+    /// Timeout of --wait, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
 }
@@ -145,7 +145,7 @@ pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Re
     }
 }
 
-/// Creates once, whatever has to be repeated: the call carries a token.
+/// Creates the service. A client token makes retries idempotent.
 async fn create(args: &CreateArgs, client: &Client) -> Result<Value, Failure> {
     let mut body = args.wanted.members("CreateService")?;
     if let Some(name) = &args.name {
@@ -170,17 +170,17 @@ fn complete(body: &Map<String, Value>) -> Result<(), Failure> {
     let missing = [
         (
             "serviceName",
-            "a name is needed",
+            "a service name is required",
             "quorate service create NAME ...",
         ),
         (
             "taskDefinition",
-            "a task definition or an image is required",
+            "a task definition is required",
             "--task-definition FAMILY",
         ),
         (
             "desiredCount",
-            "how many tasks are to run is needed",
+            "the number of tasks is required",
             "--desired-count N, or --daemon",
         ),
     ];
@@ -192,7 +192,7 @@ fn complete(body: &Map<String, Value>) -> Result<(), Failure> {
     })
 }
 
-/// Not repeated: a forced deployment would be forced twice.
+/// Updates the service. The call is not retried, because a retry could force a second deployment.
 async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
     let mut body = args.wanted.members("UpdateService")?;
     if let Some(service) = &args.service {
@@ -202,7 +202,7 @@ async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
         body.insert("forceNewDeployment".into(), json!(true));
     }
     if !body.contains_key("service") {
-        let failure = Failure::new(Exit::Usage, "which service is to change is needed");
+        let failure = Failure::new(Exit::Usage, "a service name is required");
         return Err(failure.next("quorate service update SERVICE ..."));
     }
     let service = named(&body, "service");
@@ -211,7 +211,7 @@ async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
     updated.map_err(|error| explained(error, &service))
 }
 
-/// Shows what came of a change, at once or when it has come about.
+/// Prints the service after a change. With `--wait`, first waits until the service is stable.
 async fn settled(
     client: &Client,
     answer: Value,
@@ -299,20 +299,22 @@ async fn protected(
     Ok(protected)
 }
 
-/// A refusal with what can be done about it.
+/// Converts an API error into a failure, with a hint for the common cases.
 fn explained(error: ClientError, service: &str) -> Failure {
     let next = match &error {
         ClientError::Exception { message, .. } if message.contains("scaled above 0") => {
-            format!("`quorate service update {service} --desired-count 0` first, or --force")
+            format!(
+                "run `quorate service update {service} --desired-count 0` first, or add --force"
+            )
         }
         ClientError::Exception { message, .. } if message.contains("not idempotent") => {
-            format!("there is one of that name: `quorate service update {service}` changes it")
+            format!("the service already exists: `quorate service update {service}` changes it")
         }
         ClientError::Exception { message, .. } if message.contains("TaskDefinition not found") => {
-            "`aws ecs list-task-definitions` shows the definitions there are".to_owned()
+            "`aws ecs list-task-definitions` lists the task definitions".to_owned()
         }
         ClientError::Exception { code, .. } if code == "ServiceNotActiveException" => {
-            format!("it was deleted: `quorate service create {service}` creates it again")
+            format!("the service was deleted: `quorate service create {service}` creates it again")
         }
         _ => return error.into(),
     };
@@ -361,10 +363,12 @@ mod tests {
         };
         let scaled = "The service cannot be stopped while it is scaled above 0.";
         let text = refused("InvalidParameterException", scaled);
-        assert!(text.ends_with("`quorate service update web --desired-count 0` first, or --force"));
+        assert!(
+            text.ends_with("`quorate service update web --desired-count 0` first, or add --force")
+        );
         let text = refused("ServiceNotActiveException", "Service was not ACTIVE.");
         assert!(text.ends_with("`quorate service create web` creates it again"));
         let text = refused("ServiceNotFoundException", "Service not found.");
-        assert!(text.ends_with("`quorate service ls` shows the services there are"));
+        assert!(text.ends_with("`quorate service ls` lists the services"));
     }
 }

@@ -1,4 +1,4 @@
-//! Follows one deployment for `up` and `launch`: how far it is, or the first cause of its failure.
+//! Polls one deployment for `up` and `launch`, and reports its stage or the first cause of its failure.
 
 use std::time::{Duration, Instant};
 
@@ -6,19 +6,19 @@ use quorate_client::Client;
 use quorate_responses::ecs;
 use serde_json::{Value, json};
 
-use super::stable::{Standing, lacks_health, standing};
+use super::stable::{DeploymentState, deployment_state, lacks_health};
 use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::{Typed, list_all};
 
-/// The circuit breaker's least threshold.
+/// The number of container exits after which a deployment counts as failed. It equals the circuit breaker's minimum threshold.
 const EXITS_MAX: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Pending,
     Started,
-    /// Its containers pass their own checks.
+    /// The containers pass their health checks.
     Healthy,
     Stable,
 }
@@ -27,13 +27,13 @@ pub(crate) struct Progress {
     pub(crate) service: ecs::Service,
     deployment: ecs::Deployment,
     began: Instant,
-    /// For so long a container may exit and be started again, as one does until its database is ready.
+    /// How long container exits are tolerated. An application often exits until its database is ready.
     patience: Duration,
-    /// What it waits for.
+    /// A description of what the deployment is waiting for.
     pub(crate) detail: String,
 }
 
-/// Oldest first. `filter` is an input of ListTasks.
+/// Describes the tasks that match `filter`, a ListTasks request. The oldest task comes first.
 pub(crate) async fn tasks(
     client: &Client,
     cluster: &str,
@@ -60,7 +60,12 @@ pub(crate) async fn cause(client: &Client, what: &str, task: &ecs::Task) -> Fail
         .containers
         .iter()
         .filter(|_| task.stop_code == "EssentialContainerExited")
-        .find_map(|it| Some(format!("it exited with {} {}", it.exit_code?, it.reason)));
+        .find_map(|it| {
+            Some(format!(
+                "container {} exited with code {} {}",
+                it.name, it.exit_code?, it.reason
+            ))
+        });
     let output = crate::commands::logs::last_lines(client, task)
         .await
         .unwrap_or_default();
@@ -104,7 +109,7 @@ impl Progress {
         Ok(all)
     }
 
-    pub(crate) async fn look(&mut self, client: &Client) -> Result<Stage, Failure> {
+    pub(crate) async fn poll(&mut self, client: &Client) -> Result<Stage, Failure> {
         let body =
             json!({"cluster": self.service.cluster_arn, "services": [self.service.service_arn]});
         self.service = client
@@ -116,13 +121,13 @@ impl Progress {
             .unwrap_or_default()
             .value;
         let name = &self.service.service_name;
-        self.detail = match standing(&self.service, &self.deployment.id) {
-            Standing::Stable => match lacks_health(client, &self.service).await {
+        self.detail = match deployment_state(&self.service, &self.deployment) {
+            DeploymentState::Stable => match lacks_health(client, &self.service).await {
                 Some(how) => how,
                 None => return Ok(Stage::Stable),
             },
-            Standing::Moving(how) => how,
-            Standing::Failed(why) => {
+            DeploymentState::InProgress(how) => how,
+            DeploymentState::Failed(why) => {
                 let what = format!("{name}: {}", why.trim_end_matches('.'));
                 return Err(match self.own_tasks(client, "STOPPED").await?.first() {
                     Some(task) => cause(client, &what, task).await,
@@ -136,10 +141,10 @@ impl Progress {
         let failures =
             usize::try_from(now.failed_tasks - self.deployment.failed_tasks).unwrap_or(0);
         if now.running_count == now.desired_count {
-            self.detail = "it runs, and has to pass its checks or else keep running for `healthy-after`, 40 s by default".to_owned();
+            self.detail = "the new tasks are running, but do not count as healthy yet (without a health check, that takes 40 s by default)".to_owned();
         }
         if self.service.deployments.len() > 1 {
-            self.detail += "; its old tasks have not ended";
+            self.detail += "; the old tasks have not stopped yet";
         }
         if failures > 0 {
             self.detail = format!("{failures} of its tasks have failed: see `quorate logs {name}`");
@@ -161,7 +166,7 @@ impl Progress {
                 .map(|it| it.health_status),
         );
         if health.iter().any(|it| it == "UNHEALTHY") {
-            "it runs, and its health check fails".clone_into(&mut self.detail);
+            "a new task is running, but its health check fails".clone_into(&mut self.detail);
         }
         Ok(if now.running_count < now.desired_count {
             Stage::Pending

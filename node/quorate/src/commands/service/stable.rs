@@ -1,4 +1,4 @@
-//! `--wait`: waits until a service is stable, or can no longer become so.
+//! `--wait`: polls until a service is stable or its deployment has failed.
 
 use std::time::Duration;
 
@@ -8,19 +8,20 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::{Exit, Failure};
+use crate::render::short;
 use crate::response::Typed;
 
-/// Between two looks.
+/// The interval between polls.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// How a service stands.
+/// The state of the deployment that a command waits for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Standing {
-    /// One deployment, complete, and as many tasks as wanted.
+pub(super) enum DeploymentState {
+    /// The service has only this deployment, which is complete, and runs its desired count.
     Stable,
-    /// On its way; how far.
-    Moving(String),
-    /// It will not come to what was asked.
+    /// The deployment is in progress. The text describes the progress.
+    InProgress(String),
+    /// The deployment will never complete. The text gives the reason.
     Failed(String),
 }
 
@@ -30,7 +31,7 @@ pub(crate) async fn wait(
     asked: &ecs::Service,
     limit: Duration,
 ) -> Result<WithJson<ecs::Service>, Failure> {
-    let deployment = asked.deployments.first().map_or("", |it| &it.id);
+    let deployment = &asked.deployments.first().cloned().unwrap_or_default();
     let body = json!({"cluster": asked.cluster_arn, "services": [asked.service_arn]});
     let name = &asked.service_name;
     let deadline = Instant::now() + limit;
@@ -43,20 +44,20 @@ pub(crate) async fn wait(
                     .services
                     .pop();
                 let service = service.unwrap_or_default();
-                match standing(&service, deployment) {
-                    Standing::Stable => match lacks_health(client, &service).await {
+                match deployment_state(&service, deployment) {
+                    DeploymentState::Stable => match lacks_health(client, &service).await {
                         None => return Ok(service),
                         Some(how) => seen = how,
                     },
-                    Standing::Moving(how) => seen = how,
-                    Standing::Failed(why) => {
+                    DeploymentState::InProgress(how) => seen = how,
+                    DeploymentState::Failed(why) => {
                         return Err(Failure::new(Exit::Failed, format!("{name}: {why}")).next(
                             format!("`quorate service describe {name}` shows its events"),
                         ));
                     }
                 }
             }
-            // As during an election.
+            // Transient errors, as during an election, are retried.
             Err(error) if error.is_passing() => {}
             Err(error) => return Err(error.into()),
         }
@@ -70,7 +71,8 @@ pub(crate) async fn wait(
     }
 }
 
-/// Scaling starts no deployment, and ECS's answer does not say whether the new tasks are healthy. Older nodes and some keys cannot tell either.
+/// Returns a progress message if too few tasks are healthy. Scaling starts no deployment, so DescribeServices does not show
+/// whether new tasks are healthy. Returns `None` if the health is unknown, as with older nodes or restricted keys.
 pub(super) async fn lacks_health(client: &Client, service: &ecs::Service) -> Option<String> {
     let input = json!({"cluster": service.cluster_arn, "name": service.service_name});
     let answer = client
@@ -91,20 +93,19 @@ pub(super) async fn lacks_health(client: &Client, service: &ecs::Service) -> Opt
     })
 }
 
-/// How it stands, where `deployment` is the one that is to be completed.
-pub(super) fn standing(service: &ecs::Service, deployment: &str) -> Standing {
+/// Determines the state of `deployment` from the service's current description.
+pub(super) fn deployment_state(
+    service: &ecs::Service,
+    deployment: &ecs::Deployment,
+) -> DeploymentState {
     let status = &service.status;
     if status != "ACTIVE" {
-        return Standing::Failed(format!("the service is {status}"));
+        return DeploymentState::Failed(format!("the service is {status}"));
     }
     let listed = &service.deployments;
-    let one = listed.iter().find(|one| one.id == deployment);
-    match one {
-        Some(one) if one.rollout_state == "FAILED" => {
-            return Standing::Failed(one.rollout_state_reason.clone());
-        }
-        Some(one) if one.status == "PRIMARY" => {}
-        _ => return Standing::Failed(format!("another deployment took the place of {deployment}")),
+    let current = listed.iter().find(|it| it.id == deployment.id);
+    if current.is_none_or(|it| it.status != "PRIMARY" || it.rollout_state == "FAILED") {
+        return DeploymentState::Failed(failure_message(service, deployment));
     }
     let rollout = &listed[0].rollout_state;
     let (desired, running, pending) = (
@@ -113,15 +114,56 @@ pub(super) fn standing(service: &ecs::Service, deployment: &str) -> Standing {
         service.pending_count,
     );
     if listed.len() == 1 && rollout == "COMPLETED" && running == desired && pending == 0 {
-        return Standing::Stable;
+        return DeploymentState::Stable;
     }
     let newest = service
         .events
         .first()
         .map_or_else(String::new, |event| format!("; {}", event.message));
-    Standing::Moving(format!(
-        "{rollout}, {running} of {desired} tasks run, {pending} are pending{newest}"
+    DeploymentState::InProgress(format!(
+        "{rollout}, {running} of {desired} tasks are running, {pending} are pending{newest}"
     ))
+}
+
+/// Explains why `deployment` will not complete: it was rolled back, it failed, or a newer deployment replaced it.
+fn failure_message(service: &ecs::Service, deployment: &ecs::Deployment) -> String {
+    let listed = &service.deployments;
+    // A failed deployment leaves the list once its tasks have stopped, so it may be missing.
+    let failed = listed
+        .iter()
+        .find(|it| it.id == deployment.id && it.rollout_state == "FAILED");
+    let successor = listed
+        .iter()
+        .find(|it| it.id != deployment.id && it.status == "PRIMARY");
+    let outcome = match successor {
+        Some(next) if is_rollback_target(service, next) => {
+            let verb = if next.rollout_state == "COMPLETED" {
+                "was"
+            } else {
+                "is being"
+            };
+            format!(
+                "failed and {verb} rolled back to {}",
+                short(&next.task_definition)
+            )
+        }
+        Some(next) if failed.is_none() => format!(
+            "was replaced by a newer deployment of {}",
+            short(&next.task_definition)
+        ),
+        _ => "failed".to_owned(),
+    };
+    let reason = failed.map_or_else(String::new, |it| format!(": {}", it.rollout_state_reason));
+    format!(
+        "the deployment of {} {outcome}{reason}",
+        short(&deployment.task_definition)
+    )
+}
+
+/// Looks for ECS's rollback event. Unlike the deployment's `rolloutStateReason`, the event remains after the rollback has completed.
+fn is_rollback_target(service: &ecs::Service, deployment: &ecs::Deployment) -> bool {
+    let text = format!("rolling back to deployment {}.", deployment.id);
+    service.events.iter().any(|it| it.message.contains(&text))
 }
 
 #[cfg(test)]
@@ -135,7 +177,12 @@ mod tests {
     }
 
     fn one(id: &str, status: &str, rollout: &str) -> Value {
-        json!({"id": id, "status": status, "rolloutState": rollout, "rolloutStateReason": "why"})
+        json!({"id": id, "status": status, "rolloutState": rollout, "rolloutStateReason": "why",
+            "taskDefinition": id.replace("ecs-svc/", "task-definition/web:")})
+    }
+
+    fn awaited() -> ecs::Deployment {
+        example(one("ecs-svc/2", "PRIMARY", "IN_PROGRESS"))
     }
 
     #[test]
@@ -143,18 +190,18 @@ mod tests {
         let done = one("ecs-svc/2", "PRIMARY", "COMPLETED");
         let before = one("ecs-svc/1", "ACTIVE", "COMPLETED");
         assert_eq!(
-            standing(&example(service(json!([done]), 2)), "ecs-svc/2"),
-            Standing::Stable
+            deployment_state(&example(service(json!([done]), 2)), &awaited()),
+            DeploymentState::Stable
         );
         let both = service(json!([done, before]), 2);
         assert!(matches!(
-            standing(&example(both), "ecs-svc/2"),
-            Standing::Moving(_)
+            deployment_state(&example(both), &awaited()),
+            DeploymentState::InProgress(_)
         ));
-        let how = "COMPLETED, 1 of 2 tasks run, 0 are pending; (service web) has started 2 tasks.";
+        let how = "COMPLETED, 1 of 2 tasks are running, 0 are pending; (service web) has started 2 tasks.";
         assert_eq!(
-            standing(&example(service(json!([done]), 1)), "ecs-svc/2"),
-            Standing::Moving(how.to_owned())
+            deployment_state(&example(service(json!([done]), 1)), &awaited()),
+            DeploymentState::InProgress(how.to_owned())
         );
     }
 
@@ -162,20 +209,35 @@ mod tests {
     fn what_failed_or_was_replaced_is_not_waited_for() {
         let failed = one("ecs-svc/2", "ACTIVE", "FAILED");
         let back = one("ecs-svc/1", "PRIMARY", "COMPLETED");
-        let rolled_back = service(json!([back, failed]), 2);
-        assert_eq!(
-            standing(&example(rolled_back), "ecs-svc/2"),
-            Standing::Failed("why".to_owned())
-        );
-        let gone = service(json!([back]), 2);
-        assert!(matches!(
-            standing(&example(gone), "ecs-svc/2"),
-            Standing::Failed(_)
-        ));
+        let returning = one("ecs-svc/1", "PRIMARY", "IN_PROGRESS");
+        let newer = one("ecs-svc/3", "PRIMARY", "IN_PROGRESS");
+        for (deployments, outcome) in [
+            (
+                json!([returning, failed]),
+                "failed and is being rolled back to web:1: why",
+            ),
+            (json!([back]), "failed and was rolled back to web:1"),
+            (
+                json!([newer]),
+                "was replaced by a newer deployment of web:3",
+            ),
+            (
+                json!([one("ecs-svc/2", "PRIMARY", "FAILED")]),
+                "failed: why",
+            ),
+        ] {
+            let mut described = service(deployments, 2);
+            described["events"] =
+                json!([{"message": "(service web) rolling back to deployment ecs-svc/1."}]);
+            assert_eq!(
+                deployment_state(&example(described), &awaited()),
+                DeploymentState::Failed(format!("the deployment of web:2 {outcome}"))
+            );
+        }
         let deleted = json!({"status": "DRAINING", "deployments": []});
         assert!(matches!(
-            standing(&example(deleted), "ecs-svc/2"),
-            Standing::Failed(_)
+            deployment_state(&example(deleted), &awaited()),
+            DeploymentState::Failed(_)
         ));
     }
 }

@@ -1,4 +1,4 @@
-//! How services look: as rows, and one in full.
+//! Renders services as a table, or one service in detail.
 
 use quorate_responses::{WithJson, ecs};
 
@@ -8,7 +8,7 @@ use crate::render::{row, short, table, time};
 /// Events that are shown of one service; there are up to 100.
 const EVENTS_SHOWN: usize = 10;
 
-/// Services as rows.
+/// Renders services as a table.
 pub(super) fn services_table(services: &[WithJson<ecs::Service>]) -> String {
     let row = |service: &WithJson<ecs::Service>| {
         row![
@@ -157,7 +157,7 @@ fn events(service: &ecs::Service) -> String {
     table(&["AT", "EVENT"], newest.map(row))
 }
 
-/// The failures of an answer as one failure of the command.
+/// Combines the `failures` of a response into one error, if there are any.
 pub(super) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
     let one = |failure: &ecs::Failure| {
         let arn = &failure.arn;
@@ -166,7 +166,7 @@ pub(super) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
     let failures: Vec<String> = failures.iter().map(one).collect();
     (!failures.is_empty()).then(|| {
         Failure::new(Exit::NotFound, failures.join("; "))
-            .next("`quorate service ls` shows the services there are")
+            .next("`quorate service ls` lists the services")
     })
 }
 

@@ -14,11 +14,12 @@ use crate::render::{Format, short};
 use crate::response::Typed;
 use crate::signals::unless_interrupted;
 
-/// How long after the task's end, and after the last line, the rest of its output is waited for.
+/// How long to wait for more output once the task has stopped. Each new line restarts the wait.
 const OUTPUT_WAIT: Duration = Duration::from_secs(15);
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
-/// `container` names the one whose exit code counts. The task has `start_limit` to start.
+/// Follows the task until it stops. `container` selects the container whose exit code is returned. The task must start within
+/// `start_limit`.
 pub(super) async fn attach(
     client: &Client,
     task: &ecs::Task,
@@ -132,7 +133,8 @@ async fn follow(
     }
 }
 
-/// Of several deciding containers, one that ended by itself counts before those that were stopped because of it.
+/// Chooses the exit code among the `deciding` containers. A container that exited by itself takes precedence over those that were
+/// stopped as a result.
 fn exit_status(task: &ecs::Task, deciding: &[&str]) -> Result<(), Failure> {
     const STOPPED_BY_SIGNAL: [i64; 2] = [137, 143];
     let containers = || {

@@ -21,10 +21,10 @@ use crate::outline::outline;
 use crate::render::{Format, show, show_text};
 use crate::response::{Typed, list_all};
 
-/// What can be done with tasks.
+/// The subcommands for tasks.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TaskCommand {
-    /// Run tasks of a definition
+    /// Run standalone tasks from a task definition
     Run(RunArgs),
     /// List the tasks of a cluster
     Ls(LsArgs),
@@ -36,18 +36,18 @@ pub(crate) enum TaskCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
-    /// family, family:revision or ARN
+    /// Task definition to run: family, family:revision or ARN
     definition: String,
     /// Name or ARN of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
-    /// How many
+    /// Number of tasks to run, from 1 to 10
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10))]
     count: u16,
-    /// Group of the tasks; family:FAMILY if not given
+    /// Task group to put the tasks in [default: family:FAMILY]
     #[arg(long)]
     group: Option<String>,
-    /// Tag that tells who started them
+    /// Label that records who started the tasks (`startedBy` in ECS)
     #[arg(long)]
     started_by: Option<String>,
     /// Allow `quorate exec` and `quorate port-forward` for the tasks
@@ -56,7 +56,8 @@ pub(crate) struct RunArgs {
     /// For an awsvpc definition: use the subnets and security groups of this service
     #[arg(long, value_name = "SERVICE")]
     network_of: Option<String>,
-    /// Print the task's output until it stops, and exit with the code of its container, or of --container. --timeout limits only its start
+    /// Print the task's output until it stops, and exit with its container's exit code. --container selects the container.
+    /// --timeout limits only the time to start
     #[arg(long, conflicts_with_all = ["count", "wait"])]
     attach: bool,
     #[command(flatten)]
@@ -67,10 +68,10 @@ pub(crate) struct RunArgs {
 
 #[derive(Args, Debug)]
 struct WaitArgs {
-    /// Wait until the tasks are RUNNING, or for `stop` STOPPED
+    /// Wait until the tasks are RUNNING (for `task run`) or STOPPED (for `task stop`)
     #[arg(long)]
     wait: bool,
-    /// Seconds to wait
+    /// Seconds to wait for the tasks to start or stop
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     timeout: u64,
 }
@@ -80,16 +81,16 @@ pub(crate) struct LsArgs {
     /// Name or ARN of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
-    /// Only those of this family
+    /// List only tasks of this task definition family
     #[arg(long)]
     family: Option<String>,
-    /// Only those on this container instance
+    /// List only tasks on this container instance
     #[arg(long)]
     instance: Option<String>,
-    /// Only those started by this tag
+    /// List only tasks with this `startedBy` label
     #[arg(long, conflicts_with_all = ["family", "instance"])]
     started_by: Option<String>,
-    /// Which ones: those that are to run, those that are to stop or have, or both
+    /// List the tasks with this desired status
     #[arg(long, value_enum, default_value_t)]
     status: Which,
 }
@@ -104,7 +105,7 @@ enum Which {
 
 #[derive(Args, Debug)]
 pub(crate) struct TasksArgs {
-    /// Ids, unique id prefixes or ARNs
+    /// Ids, unique id prefixes or ARNs of the tasks
     #[arg(required = true, value_name = "TASK")]
     tasks: Vec<String>,
     /// Name or ARN of the cluster
@@ -116,7 +117,7 @@ pub(crate) struct TasksArgs {
 pub(crate) struct StopArgs {
     #[command(flatten)]
     which: TasksArgs,
-    /// Reason that the tasks will show
+    /// Text to record as the reason why the tasks stopped
     #[arg(long)]
     reason: Option<String>,
     #[command(flatten)]
@@ -154,7 +155,7 @@ pub(crate) async fn run(mut command: TaskCommand, client_args: &ClientArgs) -> R
     }
 }
 
-/// Runs tasks once, whatever has to be repeated: the call carries a token.
+/// Runs the tasks. A client token makes retries idempotent.
 async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Failure> {
     let mut body = json!({
         "cluster": args.cluster, "taskDefinition": args.definition, "count": args.count, "clientToken": client_token(),
@@ -265,13 +266,13 @@ async fn describe(args: &TasksArgs, client: &Client, output: Format) -> Result<(
     } = value;
     add_output(args, client, &mut tasks).await?;
     json["tasks"] = json!(tasks);
-    // A whole task has no useful row, so its members are shown as JSON without the punctuation.
+    // A task has too many members for a table row, so it is shown as an outline.
     let texts: Vec<String> = tasks.iter().map(|task| outline(&task.json)).collect();
     show_text(output, &json, &texts.join("\n"))?;
     refused(&failures).map_or(Ok(()), Err)
 }
 
-/// Adds what DescribeTasks has no member for: what failed containers printed last, and what of the definition is not applied.
+/// Adds details that DescribeTasks lacks: the last output of failed containers, and the parts of the definition that are not applied.
 async fn add_output(
     args: &TasksArgs,
     client: &Client,

@@ -11,13 +11,13 @@ use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct Overrides {
-    /// Container that --env and the command are for; the only one of the definition if not given
+    /// Container to which --env and the command apply [default: the task definition's only container]
     #[arg(long)]
     pub(super) container: Option<String>,
-    /// Variable to add to the container (repeatable)
+    /// Set an environment variable in the container (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     env: Vec<(String, String)>,
-    /// Command in place of the definition's, after `--`
+    /// Command to run instead of the task definition's command, after `--`
     #[arg(last = true)]
     command: Vec<String>,
 }
@@ -29,7 +29,7 @@ impl Overrides {
         definition: &str,
         client: &Client,
     ) -> Result<Option<Value>, Failure> {
-        // An override with only a name changes nothing, and has the name checked before the task starts.
+        // With only --container, an empty override is still sent, so that the API validates the name before the task starts.
         if self.env.is_empty() && self.command.is_empty() && self.container.is_none() {
             return Ok(None);
         }

@@ -1,11 +1,11 @@
-//! How tasks look: as rows, and as reasons why there are none.
+//! Renders tasks as a table, and API failures as errors.
 
 use quorate_responses::{WithJson, ecs};
 
 use crate::failure::{Exit, Failure};
 use crate::render::{row, short, table};
 
-/// The failures of an answer as one failure of the command.
+/// Combines the `failures` of a response into one error, if there are any.
 pub(super) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
     let one = |failure: &ecs::Failure| {
         let parts = [short(&failure.arn), &failure.reason, &failure.detail];
@@ -20,15 +20,15 @@ pub(super) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
         [] => None,
         missing if missing.iter().all(|failure| failure.reason == "MISSING") => Some(
             Failure::new(Exit::NotFound, all)
-                .next("`quorate task ls --status all` shows the tasks there are"),
+                .next("`quorate task ls --status all` lists the tasks"),
         ),
         _ => Some(
-            Failure::new(Exit::Failed, all).next("`quorate instance ls` shows what is free where"),
+            Failure::new(Exit::Failed, all).next("`quorate instance ls` shows the free resources"),
         ),
     }
 }
 
-/// Tasks as rows.
+/// Renders tasks as a table.
 pub(super) fn tasks_table(tasks: &[WithJson<ecs::Task>]) -> String {
     let row = |task: &WithJson<ecs::Task>| {
         row![

@@ -38,7 +38,8 @@ pub(crate) enum BackupCommand {
     Configure {
         #[command(flatten)]
         volume: Named,
-        /// schedule, keep, keep-daily, destination, verify, consistency, pause-limit, before, after or container. KEY= goes back to the label or the default
+        /// Settings to change. The keys are schedule, keep, keep-daily, destination, verify, consistency, pause-limit, before,
+        /// after and container. An empty value resets a key to the volume's label or to the default
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = setting)]
         settings: Vec<(String, String)>,
     },
@@ -48,10 +49,10 @@ pub(crate) enum BackupCommand {
     Password {
         #[command(flatten)]
         volume: Named,
-        /// For the repository that has this backup [default: the newest backup]
+        /// Print the variables for the restic repository that contains this backup [default: the newest backup]
         #[arg(long, value_name = "ID", conflicts_with = "from")]
         backup: Option<String>,
-        /// Ask no cluster, and find the volume's repositories in this bucket or directory
+        /// Find the volume's repositories in this bucket or directory, without a running cluster
         #[arg(long, value_name = "URL", requires = "key_file")]
         from: Option<PathBuf>,
         /// With --from: the cluster's key file
@@ -64,30 +65,30 @@ pub(crate) enum BackupCommand {
     Export {
         #[command(flatten)]
         volume: Named,
-        /// It must be empty or absent
+        /// Directory to write the repository to. It must be empty or not exist yet
         directory: PathBuf,
     },
-    /// Buckets and directories that take backups
+    /// Manage backup destinations: the buckets and directories that store volume backups
     #[command(subcommand)]
     Destination(DestinationCommand),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DestinationCommand {
-    /// List them
+    /// List the backup destinations
     Ls,
-    /// Add one, or change its address or key
+    /// Add a backup destination, or change its address or access key
     Set {
-        /// What a volume's setting `destination` calls it
+        /// Name of the destination, for use in a volume's `destination` setting
         name: String,
         /// https://HOST/BUCKET[/PREFIX], or a directory that every node has mounted
         url: String,
         #[command(flatten)]
         bucket: BucketArgs,
     },
-    /// Remove one that has no backups
+    /// Remove a backup destination that holds no backups
     Rm {
-        /// Its name
+        /// Name of the destination
         name: String,
     },
 }
@@ -198,7 +199,8 @@ fn show_repositories(all: &[VolumeRepository], output: Format) -> Result<(), Fai
     )
 }
 
-/// Has a node compare the lists of backups with the destinations. An older node cannot, and the call that follows reports any other error.
+/// Asks a node to refresh its lists of backups from the destinations. Errors are ignored: an older node lacks the operation, and
+/// the caller's next request reports any other error.
 pub(crate) async fn refresh(client: &Client, cluster: &str) {
     let answer = client
         .call_quorate("RefreshVolumeBackups", json!({"cluster": cluster}))
@@ -322,10 +324,14 @@ async fn destination(
     )
 }
 
-/// Snapshots come last, so an interrupted export has none that is incomplete.
+/// Downloads the repository, and returns its size. Snapshots are written last, so an interrupted export has no incomplete snapshot.
 async fn export(client: &Client, volume: &Named, directory: &Path) -> Result<u64, Failure> {
     let failed = |why: io::Error| {
-        Failure::new(Exit::Failed, format!("export to {}", directory.display())).because(why)
+        Failure::new(
+            Exit::Failed,
+            format!("cannot export to {}", directory.display()),
+        )
+        .because(why)
     };
     if fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(failed(io::ErrorKind::DirectoryNotEmpty.into()));

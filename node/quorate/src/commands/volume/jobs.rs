@@ -20,16 +20,17 @@ const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobCommand {
-    /// Back up a volume now, with those that its tasks also mount
+    /// Back up a volume now, together with the other volumes that its tasks mount
     Backup(JobArgs),
-    /// Restore a backup as a new generation, with the task's other volumes, and restart the service. The old copies stay
+    /// Restore a volume and its task's other volumes from a backup, and restart the service. The restored data becomes a new
+    /// generation, and the old copies are kept
     Restore {
         #[command(flatten)]
         from: FromBackup,
-        /// Further volumes of the same backup
+        /// Other volumes to restore from the same backup
         #[arg(value_name = "OTHER")]
         others: Vec<String>,
-        /// Where to put it [default: where the volume is; with --as, any instance]
+        /// Instance to restore to [default: the volume's current instance; with --as, any instance]
         #[arg(long)]
         instance: Option<String>,
         /// Restore as a new volume with this name, and leave the original and its service alone
@@ -41,11 +42,11 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         options: RestoreOptions,
     },
-    /// Move a volume and its service to another machine. The task stops only for the last changes
+    /// Move a volume and its service to another machine. The task is stopped only while the last changes are copied
     Move {
         #[command(flatten)]
         job: JobArgs,
-        /// Id, unique id prefix or ARN [default: an instance on which its service fits]
+        /// Id, unique id prefix or ARN of the target instance [default: an instance on which the service fits]
         #[arg(long, value_name = "INSTANCE")]
         to: Option<String>,
         /// Move even if the service also writes to a directory of its machine, which stays behind
@@ -60,19 +61,19 @@ pub(crate) enum JobCommand {
         #[arg(long)]
         all: bool,
     },
-    /// Delete a backup, of all volumes that it has. Its unused data is removed too, though some can stay
+    /// Delete a backup, for all volumes that it contains. Data that no other backup uses is removed too, although some can remain
     Forget {
         #[command(flatten)]
         job: JobArgs,
-        /// Its id
+        /// Id of the backup to delete
         #[arg(long, value_name = "ID")]
         backup: String,
     },
     /// Watch a backup, restore or move, or cancel it
     Job {
-        /// As `quorate volume backups` shows it
+        /// Id of the job, as `quorate volume backups` shows it
         id: String,
-        /// Cancel it. A `before` command that has begun runs to its end
+        /// Cancel the job. A `before` command that has already started is not interrupted
         #[arg(long)]
         cancel: bool,
         /// Name or ARN of the cluster
@@ -85,17 +86,17 @@ pub(crate) enum JobCommand {
 pub(crate) struct JobArgs {
     #[command(flatten)]
     pub(super) volume: Named,
-    /// Do not wait
+    /// Start the job without waiting for it to finish
     #[arg(long)]
     pub(super) detach: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreOptions {
-    /// Go on past damaged data, and list the affected files. Their unreadable parts are filled with zeros
+    /// Continue past damaged data, and list the affected files. Their unreadable parts are filled with zeros
     #[arg(long)]
     skip_damaged: bool,
-    /// Use another machine even if the service also writes to a directory of its old machine, which no backup has
+    /// Restore to another machine even if the service also writes to a host directory of its old machine. Backups do not include that directory
     #[arg(long)]
     leave_host_data: bool,
 }
@@ -124,7 +125,7 @@ fn with_flags(mut input: Value, flags: &[(&str, bool)]) -> Value {
 pub(crate) struct FromBackup {
     #[command(flatten)]
     job: JobArgs,
-    /// Its id [default: the newest]
+    /// Id of the backup [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
 }
@@ -291,7 +292,7 @@ pub(super) async fn watch(
     Ok(job)
 }
 
-/// What the job has done.
+/// Describes the job's result, or returns an error if the job failed.
 pub(super) fn outcome(job: &VolumeJob) -> Result<String, Failure> {
     let (id, names) = (&job.id, job.volumes.join(", "));
     let [backup, target] =
@@ -360,7 +361,7 @@ fn show_job(job: &VolumeJob, output: Format) -> Result<(), Failure> {
     outcome.map(drop)
 }
 
-/// Moves every volume off these instances, and onto none of them.
+/// Moves every volume on these instances to an instance outside the list.
 pub(crate) async fn move_all(
     client: &Client,
     cluster: &str,

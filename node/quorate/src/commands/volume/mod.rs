@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::id_prefix::Kind;
 use crate::render::{row, short, show, table, time};
 
-/// What can be done with sticky volumes.
+/// The subcommands for sticky volumes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
     /// List every copy of every sticky volume, with its machine, size and last use
@@ -33,7 +33,7 @@ pub(crate) enum VolumeCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// Make another copy the current one. The next task starts on its instance, with its data
+    /// Make another copy of a volume the current copy. The next task starts on that copy's instance, with that copy's data
     Use {
         #[command(flatten)]
         copy: CopyArgs,
@@ -42,7 +42,7 @@ pub(crate) enum VolumeCommand {
     },
     /// Delete a copy that is not the current one, with its data
     Delete(CopyArgs),
-    /// Give up the volume's machine, and restore a backup on another. Later writes are lost
+    /// Restore a volume on another machine after its machine is lost. Data written since the backup is lost
     Recover(recover::RecoverArgs),
     #[command(flatten)]
     Job(jobs::JobCommand),
@@ -52,7 +52,8 @@ pub(crate) enum VolumeCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct Force {
-    /// Also while a task may still run with the current copy on an unreachable machine. Two copies then take writes until its agent is back
+    /// Proceed even if a task may still be using the current copy on an unreachable machine. Both copies then receive writes
+    /// until that machine's agent reconnects
     #[arg(long)]
     force: bool,
 }
@@ -64,7 +65,7 @@ pub(crate) struct CopyArgs {
     /// Id, unique id prefix or ARN of the instance that has the copy
     #[arg(long)]
     instance: String,
-    /// Which copy, if the instance has several
+    /// Generation of the copy, if the instance has several copies
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     /// Name or ARN of the cluster
@@ -179,7 +180,7 @@ fn consequence(force: bool) -> &'static str {
     }
 }
 
-/// Nodes of older releases list only the volumes.
+/// Renders a row for each copy. Older nodes do not list copies, so their volumes are shown instead.
 fn copies_table(answer: &admin::VolumeList) -> String {
     let row = |copy: &admin::VolumeCopy| {
         let at = &copy.location;

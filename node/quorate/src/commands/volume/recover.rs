@@ -20,7 +20,7 @@ use crate::render::{Format, show_text, time};
 use crate::response::Typed as _;
 
 const POLL: Duration = Duration::from_secs(1);
-/// Longer than the listing of a destination may take.
+/// The timeout of `until_settled`. It is longer than listing a destination may take.
 const WAIT_LIMIT: Duration = Duration::from_mins(11);
 
 #[derive(Args, Debug)]
@@ -37,15 +37,15 @@ pub(crate) struct RecoverArgs {
     /// The id of the backup [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
-    /// Where to put it [default: an instance on which its service fits]
+    /// Instance to restore to [default: an instance on which the service fits]
     #[arg(long)]
     instance: Option<String>,
     #[command(flatten)]
     options: RestoreOptions,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Do not wait
+    /// Start the recovery without waiting for it to finish
     #[arg(long)]
     detach: bool,
 }
@@ -95,7 +95,7 @@ pub(super) async fn run(client: &Client, args: RecoverArgs, output: Format) -> R
     .await
 }
 
-/// A machine that has joined again has the volume under its new instance.
+/// Warns if a connected machine has a copy of the volume. That happens when the old machine has rejoined as a new instance.
 async fn note_other_copies(client: &Client, named: &Named) {
     let list = client
         .call_quorate("ListVolumes", json!({"cluster": named.cluster}))
@@ -126,12 +126,12 @@ async fn note_other_copies(client: &Client, named: &Named) {
 
 /// Polls until a restored control plane knows which machines are gone and which backups exist.
 async fn until_settled<T>(
-    look: impl AsyncFn() -> Result<Option<T>, Failure>,
+    poll: impl AsyncFn() -> Result<Option<T>, Failure>,
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + WAIT_LIMIT;
     let mut has_waited = false;
     while Instant::now() < deadline {
-        if let Some(found) = look().await? {
+        if let Some(found) = poll().await? {
             return Ok(found);
         }
         if !std::mem::replace(&mut has_waited, true) {
@@ -247,7 +247,7 @@ async fn loss_of(client: &Client, cluster: String) -> Result<Loss, Failure> {
     })
 }
 
-/// One volume at a time, so that each finds the room that the volumes before it have left. After an interruption, the command goes on with the rest.
+/// Recovers volumes one at a time, so that each placement accounts for the earlier volumes. Repeating an interrupted run recovers the rest.
 async fn recover_all(client: &Client, args: &RecoverArgs, output: Format) -> Result<(), Failure> {
     let losses = find_losses(client, args).await?;
     let mut planned = Vec::new();

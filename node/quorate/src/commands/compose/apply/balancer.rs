@@ -1,4 +1,4 @@
-//! Published ports: a network load balancer for the project, with a listener and a target group for each.
+//! Publishes a project's ports. The project gets one network load balancer, with a listener and a target group for each port.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use quorate_responses::{WithJson, elbv2};
 /// The ARNs of target groups, by published port and protocol.
 pub(super) type Groups = BTreeMap<(u16, String), String>;
 
-/// A UDP port is checked at a TCP port of its service.
+/// The port for health checks. A UDP port is checked through a TCP port of the same service, if the service has one.
 fn checked_port(service: &Service, port: &Port) -> String {
     let other = service.ports.iter().find(|one| one.protocol != "udp");
     match other.filter(|_| port.protocol == "udp") {
@@ -25,7 +25,7 @@ fn checked_port(service: &Service, port: &Port) -> String {
     }
 }
 
-/// It does not depend on the container's port, so old and new tasks share the group while a change of that port is deployed.
+/// The target group's name. It does not depend on the container's port, so old and new tasks share the group while that port changes.
 fn group_name(service: &Service, port: &Port) -> String {
     provision::unique_name(
         &service.family,
@@ -39,7 +39,7 @@ fn group_name(service: &Service, port: &Port) -> String {
     )
 }
 
-/// Whether the two cannot both exist.
+/// Whether the listener uses the same port number and transport protocol as `port`.
 fn overlaps(listener: &elbv2::Listener, port: &Port) -> bool {
     listener.port == i64::from(port.published)
         && port.protocols().any(|it| {
@@ -67,7 +67,7 @@ impl<'a> Applier<'a> {
         )
     }
 
-    /// The project's balancer and its listeners. Refuses a port that another balancer has, before anything is changed.
+    /// Returns the project's load balancer and its listeners. Fails if another load balancer already uses a published port.
     async fn balancer(
         &self,
     ) -> Result<(Option<elbv2::LoadBalancer>, Vec<WithJson<elbv2::Listener>>)> {
@@ -97,6 +97,7 @@ impl<'a> Applier<'a> {
         Ok(groups)
     }
 
+    /// Whether a listener already forwards to `group`, on the address that `port` requests.
     async fn is_served(
         &self,
         listeners: &[WithJson<elbv2::Listener>],
@@ -154,7 +155,7 @@ impl<'a> Applier<'a> {
             && !balancer.security_groups.contains(group)
         {
             if !balancer.security_groups.is_empty() {
-                return Err(Failure::new(Exit::Usage, "a port with an address would open the project's load balancer, which has security groups of yours").next("publish it without the address"));
+                return Err(Failure::new(Exit::Usage, "publishing a port on one address would open the project's load balancer to everyone, but you have attached your own security groups to it").next("publish it without the address"));
             }
             self.write(
                 "elasticloadbalancing:SetSecurityGroups",
@@ -256,7 +257,7 @@ impl<'a> Applier<'a> {
         }
         Err(
             Failure::new(Exit::PortTaken, format!("the services run, but {reason}"))
-                .next("stop the program that has the port, or publish another"),
+                .next("stop the program that uses the port, or publish another port"),
         )
     }
 

@@ -13,14 +13,14 @@ use crate::response::Typed;
 
 const ANYWHERE: &str = "0.0.0.0/0";
 const ALL_PROTOCOLS: &str = "-1";
-/// A network's name has no space.
+/// The name of the load balancer's security group. It cannot collide with a network's name, because it contains a space.
 pub(super) const BALANCER: &str = "load balancer";
-/// On the VPC of the networks that belong to no project.
+/// The tag of the VPC that holds the networks which projects share.
 const SHARED_TAG: &str = "quorate:compose-shared";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Rule {
-    /// A CIDR block or a group.
+    /// A CIDR block or the id of a security group.
     peer: String,
     protocol: String,
     ports: (i64, i64),
@@ -72,7 +72,7 @@ fn rules(of: &[ec2::IpPermission], only_own: bool) -> BTreeSet<Rule> {
         .collect()
 }
 
-/// A port that is bound to one address admits only the balancer.
+/// The ingress rules for a service's published ports. A port that is bound to one address admits only the load balancer.
 fn port_rules(service: &Service, network: &Network) -> BTreeSet<Rule> {
     let single = service.ports.iter().flat_map(|port| {
         port.protocols().map(|protocol| Rule {
@@ -126,6 +126,7 @@ impl Applier<'_> {
             .security_groups)
     }
 
+    /// Finds or creates the security group with this name.
     async fn group(&self, vpc: &str, name: &str) -> Result<ec2::SecurityGroup> {
         // EC2 refuses a name that starts with `sg-`.
         let name = if name == "default" {
@@ -155,6 +156,7 @@ impl Applier<'_> {
             .unwrap_or_default())
     }
 
+    /// Adds the missing ingress rules to `group`, and records obsolete rules in `network` for later removal.
     async fn admit(
         &self,
         network: &mut Network,
@@ -182,7 +184,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Returns whether that is a change. Egress rules that someone has narrowed stay.
+    /// Limits egress to the group itself, or opens egress again. Returns whether a rule changed. Rules that a user has narrowed are kept.
     async fn set_internal(&self, group: &ec2::SecurityGroup, is_internal: bool) -> Result<bool> {
         let [old, new] = if is_internal {
             [ANYWHERE, &group.group_id]
@@ -297,7 +299,7 @@ impl Applier<'_> {
         unused.retain(|it| {
             it.description == PROJECT_TAG && network.groups.values().all(|id| *id != it.group_id)
         });
-        // The others refer to it.
+        // The load balancer's group is deleted last, because the other groups refer to it.
         unused.sort_by_key(|it| it.group_name.ends_with(BALANCER));
         for group in unused {
             self.delete_unless_used("DeleteSecurityGroup", json!({"GroupId": group.group_id}))

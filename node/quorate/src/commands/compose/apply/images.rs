@@ -1,4 +1,4 @@
-//! A project's images: those that it builds, and what the others declare.
+//! Builds a project's images, reads the volumes that they declare, and deletes old builds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,12 @@ use super::{Applier, Result};
 use crate::commands::image::{self, build};
 use crate::response::Typed;
 
-/// Of each repository's images that nothing uses.
+/// The number of unused images that are kept in each repository.
 const BUILDS_KEPT: usize = 3;
 
 pub(super) struct Image {
     name: String,
-    /// Absent if this machine cannot read it.
+    /// The image's ports and volumes. `None` if this machine cannot read the image.
     facts: Option<quorate_agent::ImageFacts>,
 }
 
@@ -31,7 +31,9 @@ fn is_unchecked(definition: &ecs::TaskDefinition) -> bool {
 }
 
 impl Applier<'_> {
-    /// Returns the paths that they declare as volumes, by container, and risks. This machine may lack an image that another had, so none is forgotten.
+    /// Builds or inspects every image. Returns the volume paths that the images declare, by container, and a list of risks. Paths
+    /// from the previous revision are kept, because this machine may lack an image that an earlier `up` on another machine could
+    /// read.
     pub(in super::super) async fn ensure_images(
         &mut self,
         rebuilds: bool,
@@ -53,7 +55,7 @@ impl Applier<'_> {
                         .built(&container.image, rebuilds, is_dry_run)
                         .await?
                         .unwrap_or_else(|| container.image.clone());
-                    // A file may rely on the image's volumes.
+                    // A new image is pulled for inspection, because the Compose file may rely on the volumes that it declares.
                     let pulls = !is_dry_run
                         && service.replicas == Some(1)
                         && (is_unchecked
@@ -79,7 +81,7 @@ impl Applier<'_> {
                     && facts.is_none()
                     && !self.project.builds.contains_key(&container.image)
                 {
-                    let why = "the service is down until its rollback if the image has a VOLUME that the file lacks";
+                    let why = "if the image declares a VOLUME that the Compose file lacks, the service will be down until it is rolled back";
                     risks.push(format!(
                         "services.{}: this machine cannot read {name}, and {why}",
                         service.name
@@ -135,7 +137,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Built images outlast `down`, and copies of files do not.
+    /// Deletes unused images from the registry. `quorate down` keeps built images, but deletes uploaded copies of local files.
     pub(super) async fn prune_images(&self) -> Result<()> {
         let files = self.files_repository();
         let wanted = Vec::from_iter(

@@ -1,4 +1,5 @@
-//! Services that others wait for to complete. Each runs as a task, once for each revision.
+//! Runs jobs. A job is a Compose service on which another depends with `service_completed_successfully`. It runs as a standalone
+//! task, once for each revision of its task definition.
 
 use quorate_client::client_token;
 use quorate_compose::Service;
@@ -10,12 +11,12 @@ use crate::commands::service::progress::{Stage, cause, tasks};
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
-/// On the revision of a task that has succeeded.
+/// A tag that marks a task definition revision whose job has succeeded.
 pub(super) const DONE_TAG: &str = "quorate:compose-completed";
 const STARTED_BY: &str = "quorate-up";
 
 impl Applier<'_> {
-    /// Returns the task's ARN. That of an interrupted `up` counts if it still runs or has succeeded.
+    /// Starts the job and returns its task's ARN. A task from an interrupted `up` is reused if it is still running or has succeeded.
     pub(super) async fn start_job(&mut self, service: &Service, mut body: Value) -> Result<String> {
         for status in ["RUNNING", "STOPPED"] {
             let all = tasks(
@@ -51,7 +52,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Those that an earlier `up` has left running.
+    /// Stops the job's tasks that an earlier `up` left running.
     pub(super) async fn stop_jobs(&mut self, family: &str) -> Result<()> {
         for task in tasks(self.client, &self.cluster, json!({"family": family}))
             .await?
@@ -78,7 +79,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    pub(super) async fn look_at_job(&self, service: &Service, arn: &str) -> Result<Stage> {
+    pub(super) async fn poll_job(&self, service: &Service, arn: &str) -> Result<Stage> {
         let task = self
             .call(
                 "ecs:DescribeTasks",

@@ -1,6 +1,6 @@
 //! Makes a cluster match a project. Every step reads first and changes only what differs, so a run that was interrupted can be repeated.
 //!
-//! The project's VPC is its record: it is created first and deleted last, and its tags name the project and the cluster.
+//! The project's VPC records that the project exists: it is created first and deleted last, and its tags name the project and the cluster.
 
 mod balancer;
 mod groups;
@@ -27,7 +27,7 @@ use quorate_compose::Project;
 use quorate_responses::ecs;
 
 const PROJECT_TAG: &str = "quorate:compose-project";
-/// `my_shop` and `my-shop` would have the same resources.
+/// A tag with the project's name as the user wrote it. It detects collisions: `my_shop` and `my-shop` get the same resource names.
 const WRITTEN_NAME_TAG: &str = "quorate:compose-name";
 const CLUSTER_TAG: &str = "quorate:compose-cluster";
 
@@ -47,22 +47,23 @@ pub(super) struct Endpoint {
     pub(super) address: String,
 }
 
+/// Compares a project with the cluster, and either lists the changes or makes them.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Applier<'a> {
     client: &'a Client,
     pub(super) project: &'a Project,
     cluster: String,
-    /// The resources with its name are another project's.
+    /// Whether the resources with this project's name belong to another project.
     is_foreign: bool,
     pub(super) is_forced: bool,
-    /// By their names in the file.
+    /// The images, by their names in the Compose file.
     images: BTreeMap<String, images::Image>,
     /// The sticky volumes that have data.
     filled: BTreeSet<String>,
-    /// By the name of their volume.
+    /// The initial content of volumes, by volume name.
     seeds: BTreeMap<String, volumes::Source>,
     timeout: Duration,
-    /// Changes are only listed. What they would create has an empty id, and what lies within it counts as missing.
+    /// Whether changes are only listed. A resource that would be created then has an empty id, and its children count as missing.
     is_plan: bool,
     pub(super) is_verbose: bool,
     pub(super) changes: Vec<Change>,
@@ -101,7 +102,7 @@ impl<'a> Applier<'a> {
                 return Err(Failure::new(
                     Exit::Usage,
                     format!(
-                        "the project {other} exists, and {} would have the same names",
+                        "the project {other} exists, and the project {} would get the same resource names",
                         project.written_name
                     ),
                 )
@@ -122,7 +123,7 @@ impl<'a> Applier<'a> {
         Ok(applier)
     }
 
-    /// Lists the changes, and refuses what the cluster would refuse halfway.
+    /// Lists the changes without making them. Fails early on conflicts that would otherwise stop `apply` halfway.
     pub(super) async fn plan(&mut self) -> Result<()> {
         self.converge(false).await
     }
@@ -167,7 +168,7 @@ impl<'a> Applier<'a> {
         self.prune_network(&network).await
     }
 
-    /// `target` is `SERVICE:Operation`.
+    /// Calls the API. `target` is `SERVICE:Operation`.
     async fn call(&self, target: &'static str, body: Value) -> Result<Value> {
         Ok(
             match target.split_once(':').expect("a target names its service") {
@@ -177,7 +178,7 @@ impl<'a> Applier<'a> {
         )
     }
 
-    /// All pages of a list outside ECS.
+    /// Collects all pages of a list operation of an AWS service other than ECS.
     async fn list<R: DeserializeOwned + Default, T>(
         &self,
         target: &'static str,
@@ -207,7 +208,7 @@ impl<'a> Applier<'a> {
         });
     }
 
-    /// A call that is a line of the plan.
+    /// Adds a line to the plan, and makes the call unless this run only plans.
     async fn change(
         &mut self,
         (action, kind, name): (&'static str, &'static str, &str),
@@ -220,7 +221,7 @@ impl<'a> Applier<'a> {
         })
     }
 
-    /// A call that belongs to another line of the plan.
+    /// Makes a call that has no line of its own in the plan. Does nothing if this run only plans.
     async fn write(&self, target: &'static str, body: Value) -> Result<Value> {
         if self.is_plan {
             Ok(Value::Null)

@@ -1,4 +1,4 @@
-//! A project's VPC with its subnet, and the names of its services.
+//! Manages a project's VPC and subnet, and the Cloud Map entries that give its services DNS names.
 
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use super::{Applier, CLUSTER_TAG, PROJECT_TAG, Result, WRITTEN_NAME_TAG};
 use crate::response::Typed;
 
-/// Only a record: tasks get their addresses from the task network.
+/// The range of the VPC and its subnet. It has no effect, because tasks get their addresses from the task network.
 const CIDR: &str = "10.255.0.0/16";
 const NAME_TTL_S: u64 = 1;
 
-/// Ids; empty for what does not exist.
+/// The ids of a project's network resources. An id is empty if the resource does not exist.
 #[derive(Default)]
 pub(super) struct Network {
     pub(super) vpc: String,
@@ -42,7 +42,7 @@ impl Applier<'_> {
         Ok(items_of(found).into_iter().next().unwrap_or_default())
     }
 
-    /// A tag of the project's VPC.
+    /// Reads a tag of the project's VPC.
     pub(super) async fn recorded(&self, key: &str) -> Result<Option<String>> {
         Ok(self
             .tagged_vpc(PROJECT_TAG, &self.project.name)
@@ -85,7 +85,7 @@ impl Applier<'_> {
         .map(drop)
     }
 
-    /// Another project may have joined a network, and a task may still be stopping.
+    /// Deletes an EC2 resource unless it is in use. Another project may have joined the network, or a task may still be stopping.
     pub(super) async fn delete_unless_used(&self, operation: &str, body: Value) -> Result<()> {
         if self.is_plan {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Deploys each service as soon as its `depends_on` holds, and waits for them.
+//! Deploys each service as soon as its `depends_on` conditions hold, and waits until all services are stable.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::{Applier, Result, tag};
 use crate::commands::service::progress::{Progress, Stage};
 use crate::failure::{Exit, Failure};
 
-/// Many applications exit until their database has initialized itself.
+/// How long container exits are tolerated. Many applications exit until their database has initialized itself.
 const PATIENCE: Duration = Duration::from_mins(1);
 const REPORT_EVERY: Duration = Duration::from_secs(30);
 
@@ -27,7 +27,7 @@ pub(super) struct Resources<'a> {
 
 enum Work {
     Service(Box<Progress>),
-    /// The ARN of its task.
+    /// The ARN of the job's task.
     Job(String),
 }
 
@@ -41,7 +41,7 @@ struct Deployed<'a> {
 }
 
 impl Deployed<'_> {
-    fn is_moving(&self) -> bool {
+    fn is_in_progress(&self) -> bool {
         self.stage.as_ref().is_ok_and(|it| *it < Stage::Stable)
     }
 
@@ -58,7 +58,7 @@ impl Deployed<'_> {
 }
 
 impl<'a> Applier<'a> {
-    /// Returns whether a deployment can still be rolled back.
+    /// Deploys the services in dependency order. Returns whether any deployment can still be rolled back.
     pub(super) async fn deploy_in_order(
         &mut self,
         resources: &Resources<'_>,
@@ -88,11 +88,12 @@ impl<'a> Applier<'a> {
                     );
                 }
             }
-            if all.len() == services.len() && !(waits && all.values().any(Deployed::is_moving)) {
+            if all.len() == services.len() && !(waits && all.values().any(Deployed::is_in_progress))
+            {
                 return Ok(!self.is_plan && all.values().any(|it| matches!(&it.work, Work::Service(progress) if progress.service.deployments.len() > 1)));
             }
             sleep(POLL).await;
-            for one in all.values_mut().filter(|it| it.is_moving()) {
+            for one in all.values_mut().filter(|it| it.is_in_progress()) {
                 let is_optional = services
                     .iter()
                     .flat_map(|it| &it.depends_on)
@@ -100,7 +101,7 @@ impl<'a> Applier<'a> {
                     .map(|it| it.is_required)
                     .max()
                     == Some(false);
-                one.stage = match self.look(one).await {
+                one.stage = match self.poll(one).await {
                     Err(failure) if is_optional => {
                         self.say(&format!("{} is not required. {failure}", one.service.name))?;
                         Err(failure)
@@ -111,7 +112,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    async fn look(&self, one: &mut Deployed<'_>) -> Result<Stage> {
+    async fn poll(&self, one: &mut Deployed<'_>) -> Result<Stage> {
         let (name, is_late) = (&one.service.family, one.began.elapsed() > self.timeout);
         let job = match &one.work {
             Work::Job(arn) => Some(quorate_presentation::short_task(arn).to_owned()),
@@ -119,17 +120,17 @@ impl<'a> Applier<'a> {
         };
         let (stage, running, detail) = match &mut one.work {
             Work::Service(progress) => (
-                progress.look(self.client).await,
+                progress.poll(self.client).await,
                 progress.service.running_count,
                 progress.detail.as_str(),
             ),
             Work::Job(arn) => (
-                self.look_at_job(one.service, arn).await,
+                self.poll_job(one.service, arn).await,
                 0,
                 "its task has not ended",
             ),
         };
-        // As during an election.
+        // Transient errors, as during an election, are retried.
         let stage = match stage {
             Err(failure) if failure.code == Exit::Unreachable as u8 && !is_late => Stage::Pending,
             other => other?,

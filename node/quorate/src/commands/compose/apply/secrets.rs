@@ -9,7 +9,8 @@ use serde_json::json;
 use super::{Applier, PROJECT_TAG, Result};
 use crate::response::Typed;
 
-/// By name, the `valueFrom` of the current version. A new value therefore changes the definition, and a rollback gets the old value.
+/// Maps each secret's name to a `valueFrom` with its current version. A new value therefore changes the task definition, and a
+/// rollback gets the old value.
 pub(super) type References = BTreeMap<String, String>;
 
 impl Applier<'_> {

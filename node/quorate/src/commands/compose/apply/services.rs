@@ -1,4 +1,4 @@
-//! A project's task definitions and services.
+//! Creates, updates and removes a project's task definitions and ECS services.
 
 use quorate_client::client_token;
 use serde_json::{Value, json};
@@ -13,12 +13,13 @@ use crate::response::{Typed, list_all};
 use quorate_compose::Service;
 use quorate_responses::{WithJson, ecs};
 
-/// Of the definition as it was sent, which the API returns with defaults added.
+/// A tag with the hash of the definition as it was sent. Definitions cannot be compared directly, because the API adds defaults.
 const HASH_TAG: &str = "quorate:compose-hash";
 pub(super) const POLL: Duration = Duration::from_millis(500);
-/// Compose never stops a container for starting slowly.
+/// The health check grace period. It is long because Compose never stops a container for starting slowly.
 const GRACE_S: u64 = 300;
-/// A database that is stopped during its first import starts again with half of it.
+/// The grace period in the first deployment of a service with volumes. A database that is stopped during its initial import would
+/// restart with half of its data.
 const FIRST_GRACE_S: u64 = 86_400;
 
 impl Applier<'_> {
@@ -131,7 +132,7 @@ impl Applier<'_> {
             }
         }
         self.set_seeds(&mut body, false);
-        // A seed that is no longer needed is no change.
+        // The hash excludes the seeds of sticky volumes, so that dropping a seed that is no longer needed causes no deployment.
         let (hash, needed, newest) = (
             hex::encode(Sha256::digest(body.to_string())),
             self.set_seeds(&mut body, true),
@@ -232,7 +233,7 @@ impl Applier<'_> {
             }
             .into(),
         );
-        // There is nothing to roll back to, and Compose keeps restarting a container that fails.
+        // A new service normally gets no circuit breaker: there is nothing to roll back to, and Compose keeps restarting a failing container.
         body["deploymentConfiguration"] = deployment(service, service.runs_once);
         let created = self
             .change(("create", "service", name), "ecs:CreateService", body)
@@ -299,7 +300,7 @@ impl Applier<'_> {
             .collect())
     }
 
-    /// Two directories can have one name, and a `-f` can be forgotten.
+    /// Reports a risk if every existing service would be removed. That happens when two directories have the same name, or `-f` was forgotten.
     pub(in super::super) async fn replacement_risk(&self) -> Result<Option<String>> {
         let own = self.own_services().await?;
         let is_replaced = !own.is_empty()
@@ -308,7 +309,7 @@ impl Applier<'_> {
                 .services
                 .iter()
                 .all(|it| !own.contains(&it.family));
-        Ok(is_replaced.then(|| format!("services: all that the project {} runs would be removed ({}); another application needs another --project-name", self.project.name, own.join(", "))))
+        Ok(is_replaced.then(|| format!("services: every existing service of the project {} would be removed ({}); if this is a different application, choose another --project-name", self.project.name, own.join(", "))))
     }
 
     /// Removes the project's services and definitions that the file no longer has.

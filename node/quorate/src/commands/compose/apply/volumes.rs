@@ -1,4 +1,4 @@
-//! The content that a project's volumes start with, and changes that would leave data behind.
+//! Uploads the initial content (the seeds) of a project's volumes, and detects changes that would separate a service from its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(super) struct Source {
     pub(super) image: String,
 }
 
-/// By container and path: the volume, and its [`SOURCE_LABEL`].
+/// Maps a container and a path to the name of the mounted volume and its [`SOURCE_LABEL`].
 type Mounts = BTreeMap<(String, String), (String, String)>;
 
 pub(super) fn mounts(of: &ecs::TaskDefinition) -> Mounts {
@@ -50,6 +50,7 @@ pub(super) fn mounts(of: &ecs::TaskDefinition) -> Mounts {
         .collect()
 }
 
+/// Returns the innermost mount that contains the path.
 fn holder<'a>(
     all: &'a Mounts,
     (container, path): &(String, String),
@@ -65,7 +66,7 @@ fn hidden(before: &Mounts, wanted: &Mounts, filled: &BTreeSet<String>) -> BTreeS
 let (old, source) = holder(before, place).filter(|(old, source)| !source.is_empty() && filled.contains(old))?;
 if place.1.ends_with(old) && !wanted.contains_key(place) && wanted.values().any(|it| it.0 == *old) { return Some(format!("{source} was a file, and would be a directory; create an empty file here")); }
 let (new, of_new) = holder(wanted, place)?;
-(new != old && (before.contains_key(place) || !of_new.is_empty())).then(|| format!("{} would no longer have what was written there, which stays in the volume {old}", place.1))
+(new != old && (before.contains_key(place) || !of_new.is_empty())).then(|| format!("{} would no longer show the data that was written there, which stays in the volume {old}", place.1))
 }).collect()
 }
 
@@ -74,7 +75,8 @@ impl Applier<'_> {
         format!("compose-files/{}", repository_part(&self.project.name))
     }
 
-    /// Under Compose one can rename a directory with its data. Here the local directory does not have the data.
+    /// Adds a risk for each mount change that would hide data. With Docker Compose, renaming a local directory moves its data.
+    /// Here the data is in a volume, so it does not follow the directory.
     pub(in super::super) async fn note_volumes(&mut self, project: &mut Project) -> Result<()> {
         let listed: admin::VolumeList = self
             .client
@@ -114,7 +116,7 @@ impl Applier<'_> {
                     .find(|it| it.name == *name && !it.host.source_path.is_empty())
                     && wanted.get(place).is_some_and(|it| !it.1.is_empty())
                 {
-                    project.notes.risks.insert(format!("services.{}.volumes: {} would be a volume, and no longer the instance's {}", service.name, place.1, old.host.source_path));
+                    project.notes.risks.insert(format!("services.{}.volumes: {} would be a volume instead of the instance's directory {}", service.name, place.1, old.host.source_path));
                 }
             }
             let new = wanted.iter().find(|(place, (name, source))| {
@@ -173,7 +175,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Labels either the sticky volumes or the others, and returns their images.
+    /// Labels volumes with their seed images, and returns those images. It handles the sticky volumes if `of_data` is true, or else the others.
     pub(super) fn set_seeds(&self, definition: &mut Value, of_data: bool) -> Vec<&String> {
         let volumes = definition
             .get_mut("volumes")
@@ -193,7 +195,7 @@ impl Applier<'_> {
             .collect()
     }
 
-    /// A service that has written to a path of its instance, and has no volume yet that keeps it there, gets a constraint.
+    /// Adds a placement constraint that keeps a service on its instance, if it writes to a host path and has no colocation volume yet.
     pub(super) async fn keep_on_instance(
         &self,
         service: &Service,
@@ -247,7 +249,7 @@ impl Applier<'_> {
                     );
                     return Err(
                         crate::failure::Failure::new(crate::failure::Exit::Usage, what).next(
-                            "they must run together: move one's data, and delete that service",
+                            "the two services must run on one instance: move one service's data to the other instance, and then delete that service",
                         ),
                     );
                 }
