@@ -1,4 +1,4 @@
-//! ARNs of services other than ECS, whose ARNs [`ArnScope`] builds and parses itself.
+//! Builds the ARNs of services other than ECS. [`ArnScope`] itself builds and parses ECS's ARNs.
 
 pub use quorate_resources::ArnScope;
 

@@ -1,5 +1,5 @@
-//! Every refusal that a caller can be shown, in one table: the exceptions of the ECS model and the ones that AWS's front
-//! doors give before an operation is reached. Texts that clients match on are constructors here, so that each is written once.
+//! The errors that API callers get. One table lists the exceptions of the ECS model, and the exceptions that AWS returns before a
+//! request reaches its operation. Each message that clients match on has a constructor here, so that it is written only once.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -35,15 +35,15 @@ macro_rules! kinds {
 }
 
 kinds! {
-    // The ECS model's.
+    // Exceptions of the ECS model.
     AccessDenied = "AccessDeniedException", 400, "The principal may not do this.";
     AttributeLimitExceeded = "AttributeLimitExceededException", 400, "More than ten custom attributes on one resource.";
     Blocked = "BlockedException", 400, "The account is blocked.";
-    Client = "ClientException", 400, "The caller's mistake that has no name of its own.";
-    ClusterContainsCapacityProvider = "ClusterContainsCapacityProviderException", 400, "Capacity providers keep the cluster alive.";
-    ClusterContainsContainerInstances = "ClusterContainsContainerInstancesException", 400, "Container instances keep the cluster alive.";
-    ClusterContainsServices = "ClusterContainsServicesException", 400, "Services keep the cluster alive.";
-    ClusterContainsTasks = "ClusterContainsTasksException", 400, "Tasks keep the cluster alive.";
+    Client = "ClientException", 400, "A mistake by the caller that has no more specific exception.";
+    ClusterContainsCapacityProvider = "ClusterContainsCapacityProviderException", 400, "The cluster still has capacity providers.";
+    ClusterContainsContainerInstances = "ClusterContainsContainerInstancesException", 400, "The cluster still has container instances.";
+    ClusterContainsServices = "ClusterContainsServicesException", 400, "The cluster still has services.";
+    ClusterContainsTasks = "ClusterContainsTasksException", 400, "The cluster still has tasks.";
     ClusterNotFound = "ClusterNotFoundException", 400, "There is no such cluster, or it is inactive.";
     Conflict = "ConflictException", 400, "A client token was used before with another input.";
     DaemonNotActive = "DaemonNotActiveException", 400, "The daemon is not active.";
@@ -67,12 +67,12 @@ kinds! {
     TaskSetNotFound = "TaskSetNotFoundException", 400, "There is no such task set.";
     UnsupportedFeature = "UnsupportedFeatureException", 400, "The operation or feature is not offered here.";
     UpdateInProgress = "UpdateInProgressException", 400, "Another update is still under way.";
-    // Quorate's own.
-    EventsGone = "EventsGoneException", 410, "What lies behind the point is no longer kept on this node.";
-    // Of EC2, which names them so.
+    // Exceptions that only Quorate has.
+    EventsGone = "EventsGoneException", 410, "This node no longer has the events after the cursor.";
+    // Exceptions of EC2, with EC2's style of names.
     InstanceIdNotFound = "InvalidInstanceID.NotFound", 400, "There is no such machine.";
     NetworkInterfaceNotFound = "InvalidNetworkInterfaceID.NotFound", 400, "There is no such network interface.";
-    // The front door's, given before an operation is reached.
+    // Exceptions that are returned before a request reaches its operation.
     ExpiredToken = "ExpiredTokenException", 403, "The temporary credentials have expired.";
     IncompleteSignature = "IncompleteSignatureException", 400, "The signature's parts are missing or malformed.";
     InvalidSignature = "InvalidSignatureException", 400, "The signature does not fit the request, or its time is past.";
@@ -85,11 +85,11 @@ kinds! {
 }
 
 impl Kind {
-    /// What services other than ECS answer to input that breaks their model.
+    /// The error with which services other than ECS reject input that violates their model.
     pub const VALIDATION: Self = Self::Modeled("ValidationException");
 }
 
-/// A refusal as the caller sees it.
+/// An error response to an API call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Exception {
     kind: Kind,
@@ -118,22 +118,22 @@ impl Exception {
         Self::new(Kind::InvalidParameter, message)
     }
 
-    /// The caller's mistake that has no name of its own.
+    /// A mistake by the caller that has no more specific exception.
     pub fn client(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Kind::Client, message)
     }
 
-    /// Our fault, or no answer in time: the outcome may be unknown and a retry with the same token is safe.
+    /// A server fault or a timeout. The outcome may be unknown, and a retry with the same client token is safe.
     pub fn server(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Kind::Server, message)
     }
 
-    /// No room for now; SDKs wait a little and try again.
+    /// The node is overloaded. SDKs back off and retry.
     pub fn throttled() -> Self {
         Self::new(Kind::Throttling, "Rate exceeded")
     }
 
-    /// A client token came back with another input; `resource_ids` are what its first use made.
+    /// A client token was reused with different input. `resource_ids` are the resources that its first use created.
     pub fn conflict(message: impl Into<Cow<'static, str>>, resource_ids: Vec<String>) -> Self {
         Self {
             kind: Kind::Conflict,
@@ -191,7 +191,7 @@ impl Exception {
         Self::invalid_parameter("No Container Instances were found in your cluster.")
     }
 
-    /// What kind it is.
+    /// The exception's kind.
     pub fn kind(&self) -> Kind {
         self.kind
     }

@@ -33,22 +33,22 @@ impl Input {
         serde_json::from_value(Value::Object(self.0)).map_err(|error| unreadable("input", &error))
     }
 
-    /// Takes one member out.
+    /// Removes a member, and returns its value.
     pub fn take(&mut self, member: &str) -> Option<Value> {
         self.0.remove(member)
     }
 
-    /// Puts one member in, or in the place of what is there.
+    /// Inserts or replaces a member.
     pub fn put(&mut self, member: &str, value: impl Into<Value>) {
         self.0.insert(member.to_owned(), value.into());
     }
 
-    /// All members as they are.
+    /// The members as a JSON object.
     pub fn object(&self) -> &Map<String, Value> {
         &self.0
     }
 
-    /// The same, to be kept.
+    /// The members as a `Document`, for storing in the state.
     pub fn document(&self) -> Document {
         Document::new(&self.0)
     }
@@ -59,7 +59,8 @@ impl Input {
     }
 }
 
-/// Refuses what the model allows and no operation can mean, such as a negative size; in words that know nothing of how numbers are kept here.
+/// The error for a value that the model allows but the operation's type cannot hold, such as a negative size. Rust's type names
+/// in serde's message are replaced with plain words.
 pub fn unreadable(what: &str, error: &impl Display) -> Exception {
     const NUMBERS: [(&str, &str); 4] = [
         ("expected u16", "expected a number from 0 to 65535"),
@@ -94,7 +95,7 @@ pub fn check_at_most<T>(what: &str, list: &[T], max: usize) -> Result<(), Except
     Ok(())
 }
 
-/// Refuses a client token of more than `max` characters, or with others than ECS takes: between 33 and 126 in ASCII.
+/// Rejects a client token that is longer than `max`, or has characters outside ASCII 33 to 126, as ECS does.
 pub fn check_client_token(token: &str, max: usize) -> Result<(), Exception> {
     let is_graphic = token.bytes().all(|byte| byte.is_ascii_graphic());
     if !is_graphic || token.len() > max {

@@ -1,8 +1,8 @@
-//! Lists in pages. A token holds the last key that was shown, so that what is added or removed meanwhile neither hides nor
-//! repeats anything else.
+//! Pagination of list operations. A token holds the last key of the previous page, so concurrent inserts and deletes do not cause
+//! other items to be skipped or repeated.
 //!
-//! A token is sealed for the call that it continues: the operation, and its input but for the page. So it is good at every node and after any
-//! change of leader, and one that is made up, altered, or taken to another list is refused.
+//! A token is signed (sealed) with an HMAC over the operation and its input, excluding the paging members. So it is valid at
+//! every node and after a change of leader. A token that is forged, altered or used for another list is rejected.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ use crate::input::Input;
 
 /// ECS: 1 to 100 entries a page, 100 unless the caller says otherwise.
 pub const PAGE_MAX: usize = 100;
-/// What of a token is the seal: 128 bits of HMAC-SHA256 (RFC 2104, section 5).
+/// The length of a token's signature: 128 bits of HMAC-SHA256 (RFC 2104, section 5).
 const SEAL_BYTES: usize = 16;
 
 /// The paging members, as ECS spells them and as other services do.
@@ -36,13 +36,13 @@ const NEXT_TOKEN: [&str; 3] = ["nextToken", "NextToken", "Marker"];
 #[derive(Clone)]
 pub struct Paging {
     max_results: Option<i64>,
-    /// The key behind which the page begins, as a text.
+    /// The key after which the page starts.
     after: Option<String>,
-    /// Has taken in what tokens of this call are sealed for.
+    /// The HMAC for this call's tokens. It already includes the operation and the input.
     seal: Hmac<Sha256>,
 }
 
-/// Which way a list goes.
+/// A list's sort order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// Lowest key first.
@@ -54,9 +54,9 @@ pub enum Order {
 /// One page of a list.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Page<T> {
-    /// In the list's order.
+    /// The page's items, in the list's order.
     pub items: Vec<T>,
-    /// How to ask for the next; absent on the last.
+    /// The token for the next page. `None` on the last page.
     pub next_token: Option<String>,
 }
 
@@ -79,7 +79,7 @@ impl Paging {
         self.after.is_some()
     }
 
-    /// The last key of the page before, or an empty text. A list in key order need not read what is below it.
+    /// The last key of the previous page, or an empty string. A list in key order can skip all lower keys.
     #[must_use]
     pub fn last_key(&self) -> &str {
         self.after.as_deref().unwrap_or_default()
@@ -122,8 +122,8 @@ impl Paging {
         String::from_utf8(key.to_vec()).ok()
     }
 
-    fn limit(&self, otherwise: usize) -> Result<usize, Exception> {
-        let asked = self.max_results.unwrap_or(otherwise as i64);
+    fn limit(&self, default_size: usize) -> Result<usize, Exception> {
+        let asked = self.max_results.unwrap_or(default_size as i64);
         usize::try_from(asked)
             .ok()
             .filter(|limit| (1..=PAGE_MAX).contains(limit))
@@ -142,7 +142,7 @@ impl Paging {
         }
     }
 
-    /// Refuses pages of more than `max` entries, where an operation has shorter ones than others.
+    /// Rejects a page size above `max`, for operations whose limit is below [`PAGE_MAX`].
     pub fn check_at_most(&self, max: usize) -> Result<(), Exception> {
         match self.limit(max) {
             Ok(limit) if limit <= max => Ok(()),
@@ -158,7 +158,7 @@ impl Paging {
         key.transpose().map_err(|_| invalid_token())
     }
 
-    /// The page asked for, of `items`, which come in `order` of their keys.
+    /// Selects the requested page from `items`, which must be sorted by `key` in `order`.
     pub fn page<T, K: Ord + Display + FromStr>(
         &self,
         order: Order,
@@ -168,15 +168,15 @@ impl Paging {
         self.page_of(PAGE_MAX, order, items, key)
     }
 
-    /// The same, with `otherwise` entries a page unless the caller says how many.
+    /// Like [`Self::page`], with `default_size` as the default page size.
     pub fn page_of<T, K: Ord + Display + FromStr>(
         &self,
-        otherwise: usize,
+        default_size: usize,
         order: Order,
         items: impl Iterator<Item = T>,
         key: impl Fn(&T) -> K,
     ) -> Result<Page<T>, Exception> {
-        let (limit, after) = (self.limit(otherwise)?, self.after::<K>()?);
+        let (limit, after) = (self.limit(default_size)?, self.after::<K>()?);
         let was_shown = |item: &T| {
             after.as_ref().is_some_and(|after| match order {
                 Order::Ascending => key(item) <= *after,
@@ -227,7 +227,7 @@ mod tests {
                 .page(Order::Ascending, numbers.iter().copied(), |n| *n)
                 .unwrap();
             seen.extend(page.items);
-            // What is put in behind the reader stays unseen, what is put in before it is seen, and nothing comes twice.
+            // An item that is inserted before the cursor is not returned, and no item is returned twice.
             numbers.insert(0, 0);
             numbers.retain(|n| *n != 20);
             next = page.next_token;

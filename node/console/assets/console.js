@@ -5,7 +5,7 @@
 
 const POLL_MS = 400;
 const RETRY_MS = 1000;
-// Longer than a node waits for a leader.
+// The timeout is longer than a node waits for a leader.
 const TIMEOUT_MS = 10000;
 const TYPING_MS = 200;
 const LOG_LINES_MAX = 5000;

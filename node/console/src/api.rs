@@ -1,4 +1,4 @@
-//! Calls of API operations, as values.
+//! The types with which pages call the API: a call, and its error.
 
 use std::sync::Arc;
 
@@ -10,16 +10,16 @@ pub type Api = Arc<dyn Fn(ApiCall) -> BoxFuture<'static, Result<Value>> + Send +
 
 pub(crate) type Result<T> = std::result::Result<T, ApiError>;
 
-/// One call.
+/// A call of one API operation.
 #[derive(Clone)]
 pub struct ApiCall {
-    /// The prefix of its IAM action.
+    /// The service, as the prefix of its IAM actions, such as `ecs`.
     pub service: &'static str,
-    /// Its name.
+    /// The operation's name.
     pub operation: &'static str,
-    /// With the member names of the service's model.
+    /// The input, with the member names of the service's model.
     pub input: Value,
-    /// As in the header `X-Quorate-At`.
+    /// The point in time to read at, as in the header `X-Quorate-At`.
     pub at: Option<String>,
 }
 
@@ -45,12 +45,12 @@ pub(crate) fn quorate(operation: &'static str, input: Value) -> ApiCall {
 pub struct ApiError {
     /// The HTTP status of a page that shows only this error.
     pub(crate) status: u16,
-    /// For the user.
+    /// The message to show to the user.
     pub message: String,
 }
 
 impl ApiError {
-    /// From an operation's HTTP status, exception name and message.
+    /// Builds the error from an operation's HTTP status, exception name and message.
     #[must_use]
     pub fn new(status: u16, name: &str, message: &str) -> Self {
         let status = match status {

@@ -11,7 +11,7 @@ pub struct Asset {
     pub content_type: &'static str,
     /// Its content.
     pub text: &'static str,
-    /// Whether the path names this content, and not that of another release. Only then may it be cached.
+    /// Whether the hash in the requested path matches this release's assets. Only then may the browser cache the file.
     pub is_current: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What every page knows: the user, the cluster and the moment that it shows, and how to call the API for them.
+//! The context that every page gets: the user, the selected cluster and point in time, and helpers that call the API as that user.
 
 use futures::future::try_join_all;
 use percent_encoding::percent_decode_str;
@@ -12,9 +12,9 @@ use crate::api::{ApiCall, ApiError, Result, ecs, quorate};
 use crate::url::{Params, Url};
 
 pub(crate) const DEFAULT_CLUSTER: &str = "default";
-/// A list that the API pages is read this far. The list says so when it has more.
+/// The most items that are read from a paginated API. A list that is cut short says so.
 pub(crate) const ITEMS_MAX: usize = 5000;
-/// Of clusters, for the selector and the overview.
+/// The most clusters in the selector and the overview.
 pub(crate) const CLUSTERS_MAX: usize = 100;
 
 /// The type of a response.
@@ -25,7 +25,7 @@ pub(crate) struct Context {
     pub(crate) request: Request,
     pub(crate) segments: Vec<String>,
     pub(crate) cluster: String,
-    /// Those that the user may see.
+    /// The clusters that the user may see.
     pub(crate) clusters: Vec<String>,
     /// The past moment that the page shows.
     pub(crate) at: Option<String>,
@@ -95,14 +95,14 @@ impl Context {
         self.request.query.get(name)
     }
 
-    /// Another page, of the same cluster and moment.
+    /// The URL of another page, with the same cluster and point in time.
     pub(crate) fn url(&self, segments: &[&str]) -> Url {
         Url::new(segments, Params::default())
             .with("cluster", self.param("cluster"))
             .with("at", self.param("at"))
     }
 
-    /// The same as text, for a row of a list.
+    /// Like [`Self::url`], but as a string for a row of a list.
     pub(crate) fn link(&self, segments: &[&str]) -> String {
         self.url(segments).to_string()
     }
@@ -129,13 +129,13 @@ impl Context {
         }
     }
 
-    /// `id` is `FAMILY:REVISION`.
+    /// The URL of a task definition's page. `id` is `FAMILY:REVISION`.
     pub(crate) fn definition_link(&self, id: &str) -> String {
         let (family, revision) = id.split_once(':').unwrap_or((id, ""));
         self.link(&["definitions", family, revision])
     }
 
-    /// This page.
+    /// The URL of the current page.
     pub(crate) fn here(&self) -> Url {
         Url::new(&self.segments, self.request.query.clone())
     }
@@ -145,7 +145,7 @@ impl Context {
         Ok(quorate_responses::read(self.execute(call).await?)?)
     }
 
-    /// The same, for a call whose response is not needed or is passed on.
+    /// Calls an operation, and returns its response as untyped JSON.
     pub(crate) async fn execute(&self, call: ApiCall) -> Result<Value> {
         let needs_leader = !matches!(
             call.operation,
@@ -182,13 +182,13 @@ impl Context {
         self.at.is_none() && self.check(call).await.is_ok()
     }
 
-    /// For a part of a page that the user did not ask for, and that would otherwise be denied at every update.
+    /// Like [`Self::send`], but checks the permission first. Optional parts of a page use it, so that they do not log a denial at every update.
     pub(crate) async fn send_if_allowed<R: Response>(&self, call: ApiCall) -> Result<R> {
         self.check(&call).await?;
         self.send(call).await
     }
 
-    /// The same on the state that the page shows.
+    /// Like [`Self::send_if_allowed`], but reads at the page's point in time.
     pub(crate) async fn read_if_allowed<R: Response>(&self, call: ApiCall) -> Result<R> {
         self.send_if_allowed(ApiCall {
             at: self.at.clone(),
@@ -236,7 +236,7 @@ impl Context {
         Ok(pages.into_iter().flat_map(items_of).collect())
     }
 
-    /// Until the first agent joins, the default cluster does not exist. Its lists are empty then.
+    /// Turns "not found" into an empty result if the URL names no cluster. The default cluster does not exist until the first agent joins.
     pub(crate) fn or_empty<T: Default>(&self, result: Result<T>) -> Result<T> {
         match result {
             Err(error) if error.status == 404 && self.param("cluster").is_empty() => {

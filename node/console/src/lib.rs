@@ -4,7 +4,10 @@
 //! server: origin, cookie, CSRF -> Request -> routes -> pages/ or actions/ -> Api, as the signed-in principal
 //! ```
 //!
-//! It has no access to the state, so it cannot show or do more than the API allows.
+//! The console has no access to the state, so it cannot show or do more than the API allows.
+//!
+//! A *page* only reads. An *action* is a form that changes something. Start reading at [`respond`] in `routes.rs`, and then at a
+//! short page such as `pages/services.rs`. `ui/` has the shared layout and widgets.
 
 mod actions;
 mod api;
@@ -35,11 +38,11 @@ pub struct Request {
     pub csrf: String,
     /// Seconds since 1970.
     pub now_s: f64,
-    /// Changes when a page may have. The browser sends it back to ask for an update.
+    /// A value that changes whenever a page may have changed. The browser sends it back when it polls for an update.
     pub version: String,
-    /// The page is open already, and keeps its log lines.
+    /// Whether this is a live update of an open page, which keeps its log lines.
     pub is_refresh: bool,
-    /// The origins of all nodes, for when this one is lost.
+    /// The origins of all nodes. The page links to them if this node stops responding.
     pub nodes: Vec<String>,
     /// Calls operations as the user.
     pub api: Api,
@@ -51,8 +54,8 @@ pub enum Reply {
     Html(u16, String),
     /// HTML with a terminal.
     Terminal(String),
-    /// Text to save.
+    /// A text file to download.
     Download(String),
-    /// A path and query on this node.
+    /// A redirect to a path and query on this node.
     Redirect(String),
 }

@@ -19,7 +19,7 @@ use crate::{Reply, Request};
 /// Answers a request of a signed-in user.
 pub async fn respond(request: Request) -> Reply {
     let mut cx = Context::new(request);
-    // These parts of open pages name their cluster.
+    // Requests for page fragments name their cluster, so the list of clusters is not loaded for them.
     match cx.segments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["parts", "logs"] => return layout::part(logs::next(&cx).boxed().await),
         ["parts", "download", _] => {

@@ -5,10 +5,10 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Every path of the console starts with it.
+/// The prefix of all console paths.
 pub const ROOT: &str = "/console/";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-/// Links repeat the query, so a long one would multiply the size of a page.
+/// The most parameters. Links repeat the query, so a long query would multiply the size of a page.
 const PARAMS_MAX: usize = 32;
 
 /// Names and values. An empty value counts as absent in a URL.

@@ -1,4 +1,4 @@
-//! Backups by the clock: each node writes the state into a directory, and keeps the newest few.
+//! Scheduled backups: each node writes the state into a directory, and keeps the newest few backups.
 //!
 //! Every node does so, because any machine may be the one that survives a disaster. A backup follows a read barrier, so a node that is behind never
 //! gives an old state the newest date. If nothing has changed since the last backup, none is written and no older one is deleted. A failure is logged
@@ -24,17 +24,17 @@ use tokio::time::{Instant, sleep};
 use crate::clock;
 use crate::files::{Files, Fs, Open, Sequential};
 
-/// A backup that failed is tried again after this long, or sooner where they are made more often.
-const TRY_AGAIN: Duration = Duration::from_secs(300);
+/// The pause before a failed backup is retried, unless the schedule's interval is shorter.
+const RETRY_PAUSE: Duration = Duration::from_secs(300);
 /// The longest wait for a read barrier, and the pause before the next attempt.
 const BARRIER_WAIT: Duration = Duration::from_secs(2);
 /// A drill, and a restored cluster on standby, write to this subdirectory. Their state must not pass for the newest state of the original cluster.
 const STANDBY: &str = "standby";
-/// The time in a name; such names sort by it.
+/// The format of the time in a backup's file name. It makes the names sort by time.
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 const SUFFIX: &str = ".backup";
 
-/// Where, how often, and how many are kept.
+/// Where backups are written, how often, and how many are kept.
 #[derive(Clone)]
 pub(crate) struct Schedule {
     pub(crate) directory: PathBuf,
@@ -43,26 +43,26 @@ pub(crate) struct Schedule {
     pub(crate) keychain: Arc<Keychain>,
     /// Whether new backups are encrypted as a whole.
     pub(crate) encrypts: bool,
-    /// Set if new blobs are copied too, and where to.
+    /// The blob store and the directory to copy new blobs to. `None` if blobs are not backed up.
     pub(crate) blobs: Option<(Arc<BlobStore>, Directory)>,
 }
 
-/// A backup that is there, by its name.
+/// An existing backup file, with the time and log index that its name contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Kept {
+struct BackupFile {
     name: String,
     at: Timestamp,
     index: u64,
 }
 
-/// What came of one round.
+/// The outcome of one backup attempt.
 #[derive(Debug)]
-enum Done {
+enum BackupOutcome {
     Saved { path: PathBuf, digest: Digest },
     Unchanged,
 }
 
-/// Goes on until dropped.
+/// Writes backups on schedule, and publishes their status. Runs until the future is dropped.
 pub(crate) async fn keep(
     consensus: Consensus,
     schedule: Schedule,
@@ -114,7 +114,7 @@ pub(crate) async fn keep(
             Err(error) => status.error = error.to_string(),
         }
         published.send_replace(Some(status.clone()));
-        let is_done = done.map(told).map_err(|error| {
+        let is_done = done.map(record_success).map_err(|error| {
             metrics::counter!("quorate_backups_total", "result" => "failed").increment(1);
             tracing::error!(directory = %schedule.directory.display(), %error, "the backup failed, and will be retried");
         });
@@ -128,7 +128,7 @@ pub(crate) async fn keep(
         drop(state);
         let pause = match is_done {
             Ok(()) => schedule.every,
-            Err(()) => schedule.every.min(TRY_AGAIN),
+            Err(()) => schedule.every.min(RETRY_PAUSE),
         };
         let mut applied = consensus.applied();
         tokio::select! {
@@ -138,13 +138,13 @@ pub(crate) async fn keep(
     }
 }
 
-fn told(done: Done) {
+fn record_success(done: BackupOutcome) {
     let result = match done {
-        Done::Saved { path, digest } => {
+        BackupOutcome::Saved { path, digest } => {
             tracing::info!(path = %path.display(), %digest, "backup written");
             "saved"
         }
-        Done::Unchanged => "unchanged",
+        BackupOutcome::Unchanged => "unchanged",
     };
     metrics::counter!("quorate_backups_total", "result" => result).increment(1);
     metrics::gauge!("quorate_backup_last_success_time_seconds").set(now().as_second() as f64);
@@ -155,19 +155,24 @@ fn now() -> Timestamp {
 }
 
 impl Schedule {
-    /// How long until the next one: a node that is started again and again makes no more of them than others.
+    /// The time until the next backup. It counts from the last backup, so that restarts do not cause extra backups.
     fn due(&self, last: Option<Timestamp>, now: Timestamp) -> Duration {
         let passed = last.map_or(self.every, |last| now.duration_since(last).unsigned_abs());
         self.every.saturating_sub(passed)
     }
 
-    /// Writes the backup under a name that is no backup's, gives it its own when it is on disk, and removes what is too many.
-    fn save(&self, files: &dyn Files, backup: &Backup, now: Timestamp) -> io::Result<Done> {
+    /// Writes the backup under a temporary name, renames it once it is durable, and deletes the backups beyond `keep`.
+    fn save(
+        &self,
+        files: &dyn Files,
+        backup: &Backup,
+        now: Timestamp,
+    ) -> io::Result<BackupOutcome> {
         let (directory, about) = (&self.directory, backup.about());
         files.create_dir_all(directory)?;
         let kept = self.kept(files, about)?;
         if kept.last().is_some_and(|last| last.index == about.index) {
-            return Ok(Done::Unchanged);
+            return Ok(BackupOutcome::Unchanged);
         }
         let unfinished = directory.join(format!(
             "{}{}.unfinished",
@@ -181,11 +186,11 @@ impl Schedule {
         let path = directory.join(name(about.node, now, about.index));
         files.rename(&unfinished, &path)?;
         files.sync_dir(directory)?;
-        self.forget_old(files, about)?;
-        Ok(Done::Saved { path, digest })
+        self.delete_old(files, about)?;
+        Ok(BackupOutcome::Saved { path, digest })
     }
 
-    fn forget_old(&self, files: &dyn Files, own: &About) -> io::Result<()> {
+    fn delete_old(&self, files: &dyn Files, own: &About) -> io::Result<()> {
         let kept = self.kept(files, own)?;
         let surplus = kept.len().saturating_sub(self.keep);
         for old in &kept[..surplus] {
@@ -212,9 +217,9 @@ impl Schedule {
     }
 
     /// The backups of this node, oldest first. Other nodes and other clusters may use the same directory.
-    fn kept(&self, files: &dyn Files, own: &About) -> io::Result<Vec<Kept>> {
+    fn kept(&self, files: &dyn Files, own: &About) -> io::Result<Vec<BackupFile>> {
         let names = files.list(&self.directory)?;
-        let mut kept: Vec<Kept> = names
+        let mut kept: Vec<BackupFile> = names
             .iter()
             .filter_map(|name| parse(own.node, name))
             .filter(|it| self.is_own(files, &it.name, own))
@@ -245,11 +250,11 @@ fn name(node: u64, at: Timestamp, index: u64) -> String {
     format!("{}{}-{index}{SUFFIX}", prefix(node), at.strftime(TIME))
 }
 
-fn parse(node: u64, name: &str) -> Option<Kept> {
+fn parse(node: u64, name: &str) -> Option<BackupFile> {
     let rest = name.strip_prefix(&prefix(node))?.strip_suffix(SUFFIX)?;
     let (at, index) = rest.split_once('-')?;
     let at = DateTime::strptime(TIME, at).ok()?;
-    Some(Kept {
+    Some(BackupFile {
         name: name.to_owned(),
         at: at.to_zoned(TimeZone::UTC).ok()?.timestamp(),
         index: index.parse().ok()?,
@@ -319,7 +324,7 @@ mod tests {
         for (backup, path) in &staying {
             backup.write_file(&Fs, path).unwrap();
         }
-        schedule.forget_old(&Fs, own.about()).unwrap();
+        schedule.delete_old(&Fs, own.about()).unwrap();
         let kept = schedule.kept(&Fs, own.about()).unwrap();
         let kept: Vec<_> = kept.iter().map(|kept| (kept.at, kept.index)).collect();
         assert_eq!(kept, [(at(2000), 8), (at(3000), 9)]);

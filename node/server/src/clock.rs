@@ -1,4 +1,4 @@
-//! The wall clock, and its times as the calendar has them.
+//! Re-exports the wall clock, and the conversion of its times to calendar timestamps.
 
 pub use quorate_aws::time::timestamp;
 pub use quorate_raft::clock::{Clock, wall};

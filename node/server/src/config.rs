@@ -30,7 +30,8 @@ pub(crate) const CONSENSUS_DIR: &str = "consensus";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct Config {
-    /// This node's id: positive, one of `nodes`, never given to another node or disk. Unset it is what the data directory says, and 1 in a new one.
+    /// This node's id. It is positive, listed in `nodes`, and never reused for another node or disk. The default is the id stored
+    /// in the data directory, or 1 in a new directory.
     pub node_id: Option<u64>,
     /// Where the log, snapshots and the guard file live.
     pub data_dir: PathBuf,
@@ -40,27 +41,27 @@ pub struct Config {
     pub peer: SocketAddr,
     /// Listener of /metrics, /livez and /readyz.
     pub health: SocketAddr,
-    /// Every node that founds the cluster, this one included: `1=PEER-ADDRESS/API-ADDRESS`. Later only this node's own addresses count.
+    /// Every node that founds the cluster, including this node: `1=PEER-ADDRESS/API-ADDRESS`. After founding, only this node's entry is used.
     pub nodes: Nodes,
-    /// Host by which others reach this node, where it listens on all addresses.
+    /// The host at which other machines reach this node, if it listens on all addresses.
     pub advertise: Option<String>,
     /// Found a cluster of this node alone, in an uninitialized directory.
     pub init: bool,
     /// Join the cluster that made this token, in an uninitialized directory.
     pub join: Option<Token>,
-    /// Name of a control plane that is founded; nodes of another name are refused.
+    /// The name of a new control plane. Nodes that use another name are refused.
     pub cluster_name: String,
     /// Region in ARNs and signatures.
     pub region: String,
     /// Account in ARNs: twelve digits.
     pub account: String,
-    /// Access keys of this node, beside those of `quorate key`: `ID:SECRET`.
+    /// Access keys that this node accepts in addition to the keys made with `quorate key`: `ID:SECRET`.
     pub access_key: Vec<AccessKey>,
     /// The deployment's secret, the same at every node; `secret.key` in the data directory unless set.
     pub key_file: Option<PathBuf>,
     /// PEM file with the API's certificate chain, in place of one from the cluster's CA. It is reloaded when it changes.
     pub tls_cert: Option<PathBuf>,
-    /// PEM file with its private key.
+    /// PEM file with the private key for `tls-cert`.
     pub tls_key: Option<PathBuf>,
     /// More DNS names and IP addresses for the API's certificate from the cluster's CA.
     pub tls_name: Vec<String>,
@@ -68,21 +69,21 @@ pub struct Config {
     pub audit_mib: u64,
     /// Disk space for the logs of tasks, in MiB.
     pub logs_mib: u64,
-    /// Where the layers of images are; `blobs` in the data directory unless set.
+    /// The directory for image layers. The default is `blobs` in the data directory.
     pub blob_dir: Option<PathBuf>,
-    /// Free disk space that blobs leave alone, in MiB.
+    /// Disk space that the blob store leaves free, in MiB.
     pub blob_reserve_mib: u64,
     /// An S3-compatible bucket for blobs, in place of a copy on each node: `https://HOST/BUCKET[/PREFIX]`.
     pub blob_s3_url: Option<String>,
-    /// Its region.
+    /// The bucket's region.
     pub blob_s3_region: String,
-    /// Its access key: `ID:SECRET`.
+    /// The bucket's access key: `ID:SECRET`.
     pub blob_s3_key: Option<AccessKey>,
     /// Services replace the tasks of an instance that is silent for this long.
     pub lost_after: Span,
     /// A service's task without a health check counts as healthy after running this long.
     pub healthy_after: Span,
-    /// Tasks of services that rebalancing begins to move within a minute, over all services; 0 = none.
+    /// How many tasks rebalancing may start to move per minute, across all services. 0 turns rebalancing off.
     pub moves_per_minute: u64,
     /// The range from which instances get their subnets of the task network.
     pub task_network_range: Ipv4Net,
@@ -90,31 +91,31 @@ pub struct Config {
     pub task_subnet_prefix: u8,
     /// The UDP port of the task network's traffic between instances.
     pub vxlan_port: u16,
-    /// An address of the nodes' LAN that one of them holds. The binary holds it; the API's certificate names it.
+    /// An address on the nodes' LAN that one node at a time holds. The binary manages it; this crate only adds it to the API's certificate.
     pub floating_address: Option<std::net::Ipv4Addr>,
     /// The interval of the leader's heartbeats.
     pub heartbeat: Span,
     /// How long a follower waits before it stands for election: at random within this range.
     pub election: SpanRange,
-    /// How the log is kept.
+    /// The storage engine of the Raft log.
     pub log_engine: EngineKind,
     /// Entries between two snapshots.
     pub snapshot_every: u64,
-    /// Where this node writes backups by the clock; unset: nowhere.
+    /// The directory for scheduled backups. If it is unset, this node writes none.
     pub backup_dir: Option<PathBuf>,
-    /// Time between two of them.
+    /// The interval between scheduled backups.
     pub backup_every: Span,
-    /// How many of them it keeps.
+    /// How many scheduled backups this node keeps.
     pub backup_keep: u64,
-    /// Encrypt them with the key file.
+    /// Encrypt scheduled backups with the key file.
     pub backup_encrypt: bool,
-    /// Copy new blobs into `blobs` beside them.
+    /// Copy new blobs into the subdirectory `blobs` of `backup-dir`.
     pub backup_blobs: bool,
     /// How long stopped tasks can be described.
     pub stopped_kept: Span,
-    /// How far back calls may look (`--at`, `quorate diff`), as far as `history-mib` reaches.
+    /// How far back point-in-time reads (`--at`, `quorate diff`) may go. `history-mib` limits this too.
     pub history: Span,
-    /// Memory for it: MiB of log entries.
+    /// Memory for the log entries that point-in-time reads need, in MiB.
     pub history_mib: u64,
     /// The groups of machines that managed scaling can use, by the name in `autoScalingGroupArn`.
     pub scaling_groups: BTreeMap<String, ScalingGroup>,
@@ -175,7 +176,7 @@ impl Default for Config {
     }
 }
 
-/// A setting that cannot be.
+/// An invalid setting.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {why}")]
 pub struct ConfigError {
@@ -186,7 +187,7 @@ pub struct ConfigError {
 }
 
 impl Config {
-    /// Checks what single values cannot know of each other.
+    /// Validates the settings, including the rules that involve several of them.
     pub fn check(&self) -> Result<(), ConfigError> {
         let wrong = |key, why: &str| {
             Err(ConfigError {
@@ -198,12 +199,15 @@ impl Config {
             return wrong("node-id", "must be positive");
         }
         if self.init && self.join.is_some() {
-            return wrong("init", "founds a cluster, and join joins one: choose");
+            return wrong(
+                "init",
+                "cannot be combined with join. Use init to found a cluster, or join to join an existing cluster",
+            );
         }
         if self.init && self.nodes.0.len() > 1 {
             return wrong(
                 "init",
-                "founds a cluster of one node; those that `nodes` names found theirs together, without it",
+                "founds a cluster of one node, but `nodes` lists several. Omit init, and those nodes found a cluster together",
             );
         }
         if self.account.len() != 12 || !self.account.bytes().all(|b| b.is_ascii_digit()) {
@@ -297,7 +301,7 @@ impl Config {
         .collect()
     }
 
-    /// Where ARNs say that things are.
+    /// The region and account that appear in ARNs.
     #[must_use]
     pub fn arn_scope(&self) -> ArnScope {
         ArnScope {
@@ -338,7 +342,7 @@ impl Config {
         self.data_dir.join(CONSENSUS_DIR)
     }
 
-    /// Where the deployment's secret is.
+    /// The path of the key file, which holds the deployment's secret.
     #[must_use]
     pub fn key_file(&self) -> PathBuf {
         let otherwise = || self.data_dir.join("secret.key");
@@ -348,7 +352,7 @@ impl Config {
     /// The nodes that found a cluster together with `node`; without `nodes` it is a cluster of one.
     ///
     /// # Errors
-    /// If they do not name it.
+    /// Fails if the setting `nodes` does not list `node`.
     pub fn founders(&self, node: u64) -> Result<BTreeMap<u64, NodeAddress>, ConfigError> {
         if self.nodes.0.is_empty() {
             return Ok(BTreeMap::from([(node, self.address(node))]));
@@ -362,7 +366,7 @@ impl Config {
         Ok(self.nodes.0.clone())
     }
 
-    /// Where others reach this node, which is `node`: as `nodes` says, or else where it listens.
+    /// The addresses at which others reach this node, whose id is `node`: its entry in `nodes`, or else the addresses it listens on.
     #[must_use]
     pub fn address(&self, node: u64) -> NodeAddress {
         let at = |listener: SocketAddr| match &self.advertise {
@@ -433,7 +437,7 @@ pub struct Token {
     pub node: u64,
     /// The cluster.
     pub cluster_id: String,
-    /// What lets it in, once.
+    /// The secret that admits the node. It works only once.
     pub secret: TokenSecret,
     /// Peer addresses of members.
     pub hosts: Vec<String>,
@@ -458,7 +462,7 @@ impl FromStr for Token {
             (who.next().is_none() && !hosts.is_empty()).then_some(token)
         };
         parts().ok_or_else(|| {
-            "is not a whole token; copy the line that `quorate node join` printed".to_owned()
+            "is not a complete token; copy the line that `quorate node join` printed".to_owned()
         })
     }
 }
@@ -470,7 +474,7 @@ impl fmt::Display for Token {
     }
 }
 
-/// In files and environment these are texts.
+/// Serializes these types as strings, which is their form in settings files and environment variables.
 macro_rules! as_text {
     ($($name:ty),*) => {$(
         impl Serialize for $name {

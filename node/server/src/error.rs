@@ -1,4 +1,4 @@
-//! Why a node ends, and its exit codes.
+//! The errors that stop a node, and their exit codes.
 
 use std::path::PathBuf;
 
@@ -13,13 +13,13 @@ use crate::telemetry::TelemetryError;
 /// Why a node did not start, or ended by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// A setting that cannot be.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A socket or the data directory.
+    /// A listening socket or the data directory could not be opened.
     #[error(transparent)]
     Begin(#[from] BeginError),
-    /// There is no key file, or it is not to be used.
+    /// The key file is missing or unusable.
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
     /// The settings found or join a cluster, but the data directory is already initialized.
@@ -30,9 +30,9 @@ pub enum ServerError {
     AlreadyInitialized {
         /// The data directory.
         directory: PathBuf,
-        /// Whose it is.
+        /// The node that the directory belongs to.
         node: u64,
-        /// And of which cluster.
+        /// The cluster that the directory belongs to.
         cluster_id: String,
     },
     /// The data directory is empty, and no setting founds or joins a cluster. Founding one by default would turn a member that lost its disk into a new cluster.
@@ -50,16 +50,16 @@ pub enum ServerError {
     /// Metrics could not be set up.
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
-    /// The disk, or what it holds.
-    #[error("start consensus")]
+    /// Raft could not start, usually because of the disk or the data on it.
+    #[error("could not start consensus")]
     Consensus(#[from] StartError),
-    /// Consensus ended while the node ran: a disk that failed, or that another node found to lack acknowledged data.
+    /// Raft stopped while the node ran. For example, the disk failed, or another node found that it lacks acknowledged data.
     #[error("{0}")]
     Stopped(StopReason),
 }
 
 impl ServerError {
-    /// The exit code of a process that ends with this: as `sysexits.h` where it has one, 98 for a port that is taken.
+    /// The process's exit code for this error. It follows `sysexits.h` where a code fits, and is 98 for a port that is in use.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {

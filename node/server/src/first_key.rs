@@ -23,33 +23,33 @@ use crate::security::store;
 
 /// The file in the data directory that holds a cluster's first access key.
 pub const FILE: &str = "first-access-key";
-/// Whose it is.
+/// The user who owns the first key.
 const USER: &str = "root";
 
 /// The timeout of one check or one proposal.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Before the next try, where there was no answer.
-const AGAIN: Duration = Duration::from_millis(200);
-/// How soon a change of the members is in the file.
+/// The pause before a retry.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How often the file's list of nodes is compared with the cluster's members.
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 /// Begins the line that names all nodes, for Quorate's own commands.
 const ENDPOINTS: &str = "export QUORATE_ENDPOINTS=";
 
-/// What there is to do, by the state.
+/// Whether the state has a first key, and which node created it.
 #[derive(Debug, PartialEq, Eq)]
-enum Standing {
+enum FirstKeyStatus {
     /// No key exists.
     Open,
-    /// Ours is the first.
+    /// The key that this node generated was committed.
     Ours,
     /// Another key was created first.
     Theirs,
 }
 
-/// Creates the first key if this node leads and none exists. Returns once one does.
+/// Creates the first key if this node leads and no key exists. Returns once a key exists.
 ///
 /// The file is written before the key is committed, so that no crash leaves an unusable key; if the key is not committed, the file is removed.
-/// `endpoint` is further lines for that file.
+/// `endpoint` holds additional lines for that file.
 pub(crate) async fn make(
     consensus: Consensus,
     keychain: Arc<Keychain>,
@@ -73,14 +73,14 @@ pub(crate) async fn make(
     let mut is_written = false;
     while leadership.wait_for(|now| now.is_me).await.is_ok() {
         if consensus.barrier(Instant::now() + TIMEOUT).await.is_err() {
-            sleep(AGAIN).await;
+            sleep(RETRY_PAUSE).await;
             continue;
         }
-        match standing(&consensus.state(), &id) {
-            Standing::Ours => break,
-            Standing::Theirs if is_written => return give_up(&path, &id),
-            Standing::Theirs => return,
-            Standing::Open => {}
+        match first_key_status(&consensus.state(), &id) {
+            FirstKeyStatus::Ours => break,
+            FirstKeyStatus::Theirs if is_written => return remove_unused_file(&path, &id),
+            FirstKeyStatus::Theirs => return,
+            FirstKeyStatus::Open => {}
         }
         if !is_written {
             if let Err(error) = write(&path, &id, &secret, &endpoint) {
@@ -93,28 +93,28 @@ pub(crate) async fn make(
         match proposed.await.map(|done| done.outcomes.into_iter().next()) {
             Ok(Some(Ok(_))) => break,
             Ok(Some(Err(Rejection::AccessKey(AccessKeyRejection::NotFirst)))) => {
-                return give_up(&path, &id);
+                return remove_unused_file(&path, &id);
             }
             other => {
                 tracing::warn!(?other, "the first access key is not created yet");
-                sleep(AGAIN).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
-    tracing::info!(key = %id, path = %path.display(), "the first access key was made; to use it: . FILE; to make others: quorate key create");
+    tracing::info!(key = %id, path = %path.display(), "the first access key was made. Source its file in a shell to use it, and create more keys with `quorate key create`");
 }
 
-fn standing(state: &State, ours: &str) -> Standing {
+fn first_key_status(state: &State, ours: &str) -> FirstKeyStatus {
     if state.access_key(ours).is_some() {
-        Standing::Ours
+        FirstKeyStatus::Ours
     } else if state.access_keys().next().is_some() {
-        Standing::Theirs
+        FirstKeyStatus::Theirs
     } else {
-        Standing::Open
+        FirstKeyStatus::Open
     }
 }
 
-/// Writes the file again after a restore, with the oldest key of an administrator in the backup that does not expire. Returns whether there is one.
+/// Rewrites the file after a restore, with the backup's oldest administrator key that does not expire. Returns whether such a key exists.
 pub(crate) fn write_restored(
     config: &Config,
     address: &str,
@@ -137,7 +137,7 @@ pub(crate) fn write_restored(
     write(&config.data_dir.join(FILE), &key.id, &secret, &endpoint).map(|()| true)
 }
 
-/// Keeps all members' addresses in the file, if this node has one, until it is dropped.
+/// Keeps the members' addresses in the file current, if this node has the file. Runs until the future is dropped.
 pub(crate) async fn keep_endpoints(consensus: Consensus, path: PathBuf) {
     let mut written = Vec::new();
     loop {
@@ -164,7 +164,7 @@ pub(crate) async fn keep_endpoints(consensus: Consensus, path: PathBuf) {
         };
         match consensus.spawn_blocking(rewrite).await.flatten() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(%error, "{FILE} does not name the current nodes");
+                tracing::warn!(%error, "could not update the list of nodes in {FILE}");
             }
             Ok(()) | Err(_) => {}
         }
@@ -181,7 +181,7 @@ fn with_own_url(text: &str, url: &str) -> String {
         .map_or_else(|| text.to_owned(), |old| text.replace(old, &quoted(url)))
 }
 
-/// `None` if the text names no endpoint at all, or has this list.
+/// Sets `QUORATE_ENDPOINTS` in `text` to `list`. Returns `None` if the text names no endpoint at all, or already has this list.
 fn with_endpoints(text: &str, list: &str) -> Option<String> {
     let others = text.lines().filter(|line| !line.starts_with(ENDPOINTS));
     let others: String = others.flat_map(|line| [line, "\n"]).collect();
@@ -209,8 +209,8 @@ pub(crate) fn endpoint_lines_of(
     )
 }
 
-/// `authority` is the path, fingerprint and PEM of the CA, unless the operator has an own certificate. A copy of the file on another machine
-/// writes the CA there.
+/// Builds the shell lines for the endpoint. `authority` is the CA's path, fingerprint and PEM, or `None` if the operator supplies
+/// the certificate. When a copy of the file is sourced on another machine, these lines write the CA there.
 fn endpoint_lines(address: &str, region: &str, authority: Option<(&Path, &str, &str)>) -> String {
     let url = quoted(&format!("https://{address}"));
     let services = quorate_api::ENDPOINT_NAMES
@@ -234,17 +234,17 @@ fn endpoint_lines(address: &str, region: &str, authority: Option<(&Path, &str, &
     )
 }
 
-/// In the form that a shell reads.
+/// Writes the key as a shell script of `export` lines.
 fn write(path: &Path, id: &str, secret: &str, endpoint: &str) -> io::Result<()> {
     let text =
         format!("export AWS_ACCESS_KEY_ID={id}\nexport AWS_SECRET_ACCESS_KEY={secret}\n{endpoint}");
     write_secret(path, &text)
 }
 
-/// Another node's key came first.
-fn give_up(path: &Path, id: &str) {
+/// Removes the file, because another node's key was committed first.
+fn remove_unused_file(path: &Path, id: &str) {
     if let Err(error) = quorate_api::keychain::remove_secret(path) {
-        tracing::warn!(key = %id, path = %path.display(), %error, "this key does not exist, and its file is left");
+        tracing::warn!(key = %id, path = %path.display(), %error, "could not remove the file of an access key that was never created; delete the file");
     }
 }
 
@@ -261,7 +261,7 @@ mod tests {
         let text = String::from_utf8(Fs.read(&path).unwrap()).unwrap();
         let wanted = "export AWS_ACCESS_KEY_ID=AKIA1\nexport AWS_SECRET_ACCESS_KEY=a/b+c\n";
         assert_eq!(text, wanted);
-        give_up(&path, "AKIA1");
+        remove_unused_file(&path, "AKIA1");
         assert!(!path.exists());
     }
 }

@@ -25,7 +25,7 @@ const AGENT_USES: u32 = 100;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Tries until it is done. A crash in between repeats it, which leaves at most unused tokens.
+/// Finishes founding, and retries until it succeeds. After a crash the work is repeated, which at worst leaves unused tokens.
 pub(crate) async fn finish(consensus: Consensus, gateway: Gateway, data_dir: PathBuf) {
     while consensus.state().version() < StateVersion::SECURITY {
         sleep(RETRY).await;
@@ -37,7 +37,7 @@ pub(crate) async fn finish(consensus: Consensus, gateway: Gateway, data_dir: Pat
 }
 
 async fn attempt(consensus: &Consensus, gateway: &Gateway, data_dir: &Path) -> Result<(), String> {
-    // Rejected as a conflict if an earlier attempt has stored them.
+    // The command is rejected as a conflict if an earlier attempt has stored the settings.
     let item = Item {
         request: entropy::mint().request(),
         command: Settings::founded().into_command(),

@@ -8,9 +8,9 @@ use quorate_core::state::{InstanceStatus, State};
 
 /// The interval in a small fleet.
 pub(crate) const SHORTEST: Duration = Duration::from_secs(1);
-/// Above each number of instances, the interval in seconds.
+/// Pairs of a fleet size, and the interval in seconds for fleets above that size.
 const STEPS: [(usize, u64); 3] = [(2500, 6), (500, 3), (250, 2)];
-/// The limits of silence are made for intervals up to this.
+/// The longest interval for which the liveness timeouts are designed.
 const USUAL_LONGEST: Duration = Duration::from_secs(3);
 
 /// The interval of an agent that connects now.
@@ -26,7 +26,7 @@ pub(crate) fn interval(state: &State) -> Duration {
         .map_or(SHORTEST, |(_, seconds)| Duration::from_secs(*seconds))
 }
 
-/// The interval of the agent that connected last. Those that connected to a smaller fleet slow down to it.
+/// The interval that was given to the most recent agent. Agents that connected when the fleet was smaller slow down to it.
 pub(crate) struct FleetInterval {
     lost_after_ms: u64,
     latest_ms: AtomicU64,
@@ -40,7 +40,7 @@ impl FleetInterval {
         }
     }
 
-    /// Counts the fleet for an agent that connects.
+    /// Recomputes the interval from the fleet's size. It is called when an agent connects.
     pub(crate) fn update(&self, state: &State) -> Duration {
         let latest = limited(interval(state), self.lost_after_ms);
         self.latest_ms
@@ -53,7 +53,8 @@ impl FleetInterval {
     }
 }
 
-/// A session keeps its interval when the fleet shrinks, so a long one has to be safe without [`allow_for_interval`].
+/// Caps the interval according to `lost-after`. A session keeps its interval when the fleet shrinks, so a long interval must be
+/// safe without [`allow_for_interval`].
 fn limited(interval: Duration, lost_after_ms: u64) -> Duration {
     let lost_after = Duration::from_millis(lost_after_ms);
     interval.min((lost_after / 10).max((lost_after / 4).clamp(SHORTEST, USUAL_LONGEST)))
@@ -64,7 +65,7 @@ pub(crate) fn silence(interval: Duration) -> Duration {
     interval + 2 * interval.min(USUAL_LONGEST)
 }
 
-/// Takes the longer wait between heartbeats off each silence, so that a heartbeat can be as late in a large fleet as in a small one.
+/// Subtracts a large fleet's extra heartbeat interval from each agent's silence. A heartbeat may then be as late as in a small fleet.
 pub(crate) fn allow_for_interval(mut heard: Liveness, state: &State) -> Liveness {
     let extra_ms = interval(state).saturating_sub(USUAL_LONGEST).as_millis() as u64;
     if extra_ms > 0 {

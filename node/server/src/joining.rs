@@ -17,7 +17,7 @@ use crate::config::{Config, NodeAddress, Token};
 use crate::security;
 use crate::security::store::{self, Stored};
 
-/// A member passes the question on to the leader, which may have to be elected first.
+/// The timeout of a join request. The member forwards it to the leader, which may have to be elected first.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before all members are asked again.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
@@ -25,44 +25,44 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Why this machine did not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The members would not find it.
+    /// The members could not reach this node at its configured address.
     #[error(
         "{key}: other nodes cannot reach {address}; listen on all addresses (0.0.0.0:PORT), or on one that they can reach"
     )]
     OutOfReach {
-        /// Which listener.
+        /// The listener's setting: `peer` or `api`.
         key: &'static str,
-        /// Where.
+        /// The unreachable address.
         address: String,
     },
-    /// A member says no.
+    /// A member rejected the request.
     #[error("the cluster refuses this node: {0}")]
     Refused(String),
     /// No member could be asked.
-    #[error("no node of the token could be used: {0}")]
+    #[error("could not join through any node that the token names: {0}")]
     Unreachable(String),
     /// The security settings cannot be stored.
-    #[error("store the cluster's security settings")]
+    #[error("could not store the cluster's security settings")]
     Security(#[source] std::io::Error),
-    /// What came with the welcome does not open.
+    /// The deployment's secret in the response cannot be decrypted.
     #[error(
-        "the deployment's secret cannot be opened with this token; make a new one at a member: quorate node join"
+        "the deployment's secret cannot be decrypted with this token; create a new token at a member with: quorate node join"
     )]
     KeyUnreadable(#[from] keychain::NotOpened),
-    /// There is a key file already, and not the right one.
+    /// This machine already has the key file of another deployment.
     #[error(
-        "key-file: {0} is that of another deployment; set it aside, and the right one is put there"
+        "key-file: {0} belongs to another deployment. Move it away and join again; joining installs the right key file"
     )]
     OtherKeyFile(String),
     /// The key file cannot be read or written.
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
-    /// The data directory.
+    /// The data directory cannot be read or initialized.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Joins with this machine's disk and network, however long that takes. On return `directory` says who this node is.
+/// Joins with this machine's real disk and network, and retries without a limit. On return, `directory` holds this node's identity.
 pub(crate) async fn join(
     config: &Config,
     token: &Token,
@@ -82,7 +82,7 @@ pub(crate) async fn join(
     arriving.connect = security::connect_as_stranger(trust, None);
     let keep = |key: &str, settings: &str| {
         keep_key(&config.key_file(), key)?;
-        // A member of the first release sends none.
+        // A member of the first release sends no security settings.
         let stored = if settings.is_empty() {
             Ok(Stored::default())
         } else {
@@ -96,11 +96,13 @@ pub(crate) async fn join(
     arrive_with(&arriving, token, keep).await
 }
 
-/// Joins the node of `config`, with the disk and the network given there, and retries without a limit; `members` holds only this node. `keep_key`
-/// stores the key file where the node reads it. On return the directory is initialized. If it already was, no peer is contacted.
+/// Joins a cluster with the disk and the network in `config`, and retries without a limit. `config.members` lists only this node.
+/// `keep_key` stores the key file where the node reads it.
+///
+/// On return the directory is initialized. If it was already initialized, no peer is contacted.
 ///
 /// # Errors
-/// [`JoinError`]; what can pass by itself is waited for.
+/// Returns a [`JoinError`] for a permanent failure. Transient failures are retried.
 ///
 /// # Panics
 /// If the node is not among the members of its own settings.
@@ -112,7 +114,7 @@ pub async fn arrive(
     arrive_with(config, token, |key, _| keep_key(key)).await
 }
 
-/// `keep` gets the deployment's secret and the security settings.
+/// Like [`arrive`], but `keep` stores both the deployment's secret and the security settings.
 async fn arrive_with(
     config: &ConsensusConfig,
     token: &Token,
@@ -140,7 +142,7 @@ async fn arrive_with(
     Ok(())
 }
 
-/// Asks one member after the other, until one can say yes or no.
+/// Asks the members in turn, until a member admits or rejects this node.
 async fn ask(
     connect: &Connect,
     hosts: &[String],
@@ -166,7 +168,7 @@ async fn ask(
     }
 }
 
-/// An address that means this machine only is of use to members on this machine only.
+/// Checks that the members can reach this node. A loopback address is allowed only if a member is on loopback too.
 pub(crate) fn check_reach(here: &NodeAddress, hosts: &[String]) -> Result<(), JoinError> {
     let ip = |address: &str| address.parse::<SocketAddr>().ok().map(|at| at.ip());
     let is_loopback = |address: &String| ip(address).is_some_and(|ip| ip.is_loopback());

@@ -1,7 +1,23 @@
-//! A node of the control plane: the listeners and loops around `quorate-api`, `quorate-raft` and `quorate-core`.
+//! A node of the control plane. This crate adds the listeners and background tasks to the API handlers (`quorate-api`), Raft
+//! (`quorate-raft`) and the replicated state (`quorate-core`).
 //!
-//! Imports go one way: `http -> gateway -> executor -> planner`, with `controllers` and `dispatch` beside them. The tests crate enforces it.
-//! [`run`] is all that a program needs; [`NodeServices`] is the same node without sockets.
+//! Start reading at [`run`] in `node.rs`, which is all that a program needs. [`NodeServices`] is the same node without sockets.
+//! Then follow an API call through four modules:
+//!
+//! 1. [`http`](mod@crate::http) authenticates and decodes the request.
+//! 2. [`gateway`] keeps a read on this node, and forwards a write to the leader.
+//! 3. [`executor`] authorizes the call and runs its handler.
+//! 4. [`planner`] places tasks, and proposes the change to Raft.
+//!
+//! Imports go only in that direction, which the tests crate enforces. Beside these modules, [`dispatch`] serves the agents, and
+//! [`controllers`] runs the leader's reconciliation loops.
+//!
+//! # Terms
+//! - A *node* is a Raft member. An *agent* runs the tasks of one container instance.
+//! - A *barrier* waits until this node has applied all committed writes, which makes the next read linearizable.
+//! - The *key file* holds the secret that all nodes share. It encrypts (*seals*) the secrets in the state.
+//! - A *closed* cluster accepts only TLS, and only agents that joined with a token.
+//! - A restored cluster is on *standby* until it is activated. A *drill* is a restored cluster that only tests a backup.
 
 pub mod clock;
 pub mod config;

@@ -1,4 +1,5 @@
-//! Sockets and the data directory: what can be refused before anything else starts, each with what to do about it.
+//! Binds a node's sockets and prepares its data directory. This runs before anything else starts, and its errors say how to fix
+//! the problem.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -14,7 +15,7 @@ use crate::config::Config;
 /// retransmitted SYN.
 const BACKLOG: u32 = 4096;
 
-/// Why a node cannot even begin.
+/// Why a node could not bind a socket or use its data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
     /// The address is in use.
@@ -22,28 +23,28 @@ pub enum BeginError {
         "{key}: {address} is in use by another process; stop it (`ss -ltnp` names it) or choose another address"
     )]
     PortTaken {
-        /// Which listener.
+        /// The listener's setting: `api`, `peer` or `health`.
         key: &'static str,
-        /// Where.
+        /// The address to listen on.
         address: SocketAddr,
     },
     /// The address cannot be listened on for another reason.
     #[error("{key}: cannot listen on {address}")]
     Listen {
-        /// Which listener.
+        /// The listener's setting: `api`, `peer` or `health`.
         key: &'static str,
-        /// Where.
+        /// The address to listen on.
         address: SocketAddr,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
     /// The data directory cannot be made or written.
     #[error("data-dir: {} cannot be written; make it writable for this user or choose another directory", path.display())]
     DataDirectory {
-        /// Which.
+        /// The data directory.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
@@ -67,7 +68,8 @@ impl Listeners {
     }
 }
 
-/// Lets this process open as many files as it may: each caller takes one, and many systems begin with a thousand.
+/// Raises the soft limit on open files to the hard limit. Each connection needs a file descriptor, and many systems default to
+/// about a thousand.
 pub(crate) fn open_many_files() {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit {
@@ -79,8 +81,8 @@ pub(crate) fn open_many_files() {
     }
 }
 
-/// The address of this machine by which packets leave for the first of `hosts` that has a way there: what others reach it by, as a rule. Nothing is
-/// sent.
+/// This machine's source address on the route to the first routable host in `hosts`. Other machines can usually reach it at that
+/// address. No packet is sent.
 pub fn address_toward(hosts: &[String]) -> Option<IpAddr> {
     let way = |host: &String| {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;

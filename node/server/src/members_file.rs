@@ -1,4 +1,5 @@
-//! The other members' peer addresses, one a line, for `quorate doctor`, which has no credentials. The node never reads the file.
+//! Keeps a file with the other members' peer addresses, one per line. `quorate doctor` reads it, because it has no credentials to
+//! ask the API. `own_address` uses it to find the route to the peers.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::files::{Files as _, Fs, Open};
 const FILE: &str = "peers";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// The peers that the node with these settings knew last; `None` if it has written none.
+/// Reads the file of the node with these settings. Returns `None` if the node has not written it.
 #[must_use]
 pub fn last_known_peers(config: &Config) -> Option<Vec<String>> {
     let text = String::from_utf8(Fs.read(&config.consensus_dir().join(FILE)).ok()?).ok()?;
@@ -36,7 +37,7 @@ pub(crate) async fn keep(consensus: Consensus, directory: PathBuf) {
                 .write_all_at(text.as_bytes(), 0)?;
             Ok(text)
         });
-        // A disk that fails is reported by the log. The next turn tries again.
+        // Ignore errors: the Raft log reports a failing disk, and the next iteration retries.
         written = writing.await.flatten().ok();
     }
 }

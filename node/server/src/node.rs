@@ -1,4 +1,4 @@
-//! One whole node: opens its resources, serves its listeners, and shuts everything down in order.
+//! Runs a node: opens its resources, serves its listeners, and shuts everything down in order.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -35,26 +35,26 @@ use crate::services::NodeServices;
 use crate::telemetry::Metrics;
 use crate::{ServerError, first_key, founding, members_file, own_address};
 
-/// A node that applies slower than it commits serves old reads late; beyond this many entries it says that it is not ready.
+/// A node reports that it is not ready if more committed entries than this are unapplied, because such a node serves reads late.
 const LAG_READY_MAX: u64 = 5_000;
 /// Where the logs of tasks are.
 const LOGS: &str = "logs";
 /// How often a node checks that it is alive, unless systemd's timeout asks for more.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the last listeners may take to finish what they are at.
+/// How long the peer and health listeners may take to finish their requests at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Runs a node until `stop` is cancelled, then closes it in order: no new calls, calls under way finished, agents sent elsewhere,
-/// leadership handed over, the log closed.
+/// Runs a node until `stop` is cancelled, and then shuts it down gracefully. The node stops accepting calls, finishes the calls
+/// in progress, disconnects its agents, transfers leadership, and closes the log.
 ///
-/// `turn` is called once the node serves, and from then on twice a second as long as Raft's loop turns: who hears no more of it has a node
-/// that hangs.
+/// `notify_alive` feeds a watchdog. It is called once the node serves, and then periodically while Raft's loop responds. If the
+/// calls stop, the node hangs.
 ///
 /// A node that follows its machine's address closes and opens again when that address changes.
 pub async fn run(
     mut config: Config,
     stop: CancellationToken,
-    mut turn: impl FnMut(),
+    mut notify_alive: impl FnMut(),
 ) -> Result<(), ServerError> {
     config.check()?;
     listeners::open_many_files();
@@ -68,7 +68,7 @@ pub async fn run(
             config.clone(),
             metrics.clone(),
             &stop,
-            &mut turn,
+            &mut notify_alive,
         ))
         .await?;
         config.init = false;
@@ -80,7 +80,7 @@ async fn run_at_one_address(
     config: Config,
     metrics: Metrics,
     stop: &CancellationToken,
-    turn: &mut impl FnMut(),
+    notify_alive: &mut impl FnMut(),
 ) -> Result<(), ServerError> {
     let follows_address = own_address::is_followed(&config);
     let is_address_explicit = config.advertise.is_some() || !config.nodes.0.is_empty();
@@ -100,7 +100,7 @@ async fn run_at_one_address(
     let is_founder = initialized
         .as_ref()
         .is_none_or(|known| known.hosts.is_empty());
-    // A former member had one too. A new one would decrypt nothing, and would lock out the nodes that have the right one.
+    // An initialized node already had a key file. A new key file would decrypt nothing, and would lock out the nodes that have the right key.
     let is_initialized = initialized.as_ref().is_some_and(|known| known.initialized);
     let is_first = is_founder && !is_initialized && first.min() == Some(node_id);
     let makes_key_file = is_first && !config.key_file().exists();
@@ -134,19 +134,20 @@ async fn run_at_one_address(
             None
         }
         reason = node.services.consensus().stopped() => Some(reason),
-        never = feed_watchdog(node.services.consensus(), turn) => match never {},
+        never = feed_watchdog(node.services.consensus(), notify_alive) => match never {},
     };
     let has_founded = node.services.consensus().status().last_index > 0;
     node.close().await;
     if makes_key_file && !has_founded && matches!(ended, Some(StopReason::Refused(_))) {
-        // It has sealed nothing, and would make the machine's join fail after that has used its token.
+        // The new key file has encrypted nothing. If it stayed, a later join would fail after using up its token.
         let _ = remove_secret(&config.key_file());
     }
     tracing::info!(node = node_id.0, "node stopped");
     ended.map_or(Ok(()), |reason| Err(ServerError::Stopped(reason)))
 }
 
-/// Finds out who this node is: what its data directory says, or who the token makes it. `None`: one that founds a cluster.
+/// Reads this node's identity from the data directory, or joins with the token to get an identity. The identity is `None` for a
+/// node that founds a cluster.
 async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>), ServerError> {
     let directory = config.consensus_dir();
     let identity = || quorate_raft::identity(&Fs, &directory).map_err(StartError::from);
@@ -222,8 +223,8 @@ fn is_other(config: &Config, known: &StoreIdentity) -> bool {
     config.init || config.join.as_ref().is_some_and(|token| !is_same(token))
 }
 
-/// Calls `turn` as long as Raft answers.
-async fn feed_watchdog(consensus: &Consensus, mut turn: impl FnMut()) -> Infallible {
+/// Calls `notify_alive` periodically, as long as Raft responds.
+async fn feed_watchdog(consensus: &Consensus, mut notify_alive: impl FnMut()) -> Infallible {
     let limit = std::env::var("WATCHDOG_USEC")
         .ok()
         .and_then(|it| it.parse::<std::num::NonZeroU64>().ok());
@@ -234,12 +235,12 @@ async fn feed_watchdog(consensus: &Consensus, mut turn: impl FnMut()) -> Infalli
     loop {
         ticks.tick().await;
         if consensus.answers().await {
-            turn();
+            notify_alive();
         }
     }
 }
 
-/// What runs in a node, by the order in which it closes.
+/// The running parts of a node, in the order in which they shut down.
 struct Node {
     /// Ends the API listener; calls under way are finished.
     api_stop: CancellationToken,
@@ -247,7 +248,7 @@ struct Node {
     services: NodeServices,
     security: Arc<Security>,
     monitor: Arc<Monitor>,
-    /// Ends the listener for nodes and agents, and that for health.
+    /// Ends the peer listener and the health listener.
     last_stop: CancellationToken,
     last: TaskTracker,
 }
@@ -407,25 +408,25 @@ async fn close(stop: &CancellationToken, tasks: &TaskTracker) {
 }
 
 fn handlers(gateway: Gateway) -> Handlers {
-    let (teller, keeper, saver) = (gateway.clone(), gateway.clone(), gateway.clone());
+    let (for_events, for_keys, for_backups) = (gateway.clone(), gateway.clone(), gateway.clone());
     Handlers {
-        key: Arc::new(move |id, token| keeper.access_key(id, token)),
+        key: Arc::new(move |id, token| for_keys.access_key(id, token)),
         call: Arc::new(move |call| {
             let gateway = gateway.clone();
             async move { gateway.call(call).await }.boxed()
         }),
         watch: Arc::new(move |ask| {
-            let gateway = teller.clone();
+            let gateway = for_events.clone();
             async move { gateway.watch(ask).await }.boxed()
         }),
         save: Arc::new(move |deadline| {
-            let gateway = saver.clone();
+            let gateway = for_backups.clone();
             async move { gateway.save(deadline).await }.boxed()
         }),
     }
 }
 
-/// The first of those that found a deployment makes its key file; the others are given it.
+/// Loads the key file. The first founding node creates it if it is missing. All other nodes must be given a copy.
 fn keychain(config: &Config, is_first: bool) -> Result<Keychain, KeyFileError> {
     let path = config.key_file();
     let keychain = if is_first {
@@ -480,12 +481,12 @@ fn consensus_config(
         span: config.history.duration(),
         bytes: usize::try_from(config.history_mib << 20).unwrap_or(usize::MAX),
     };
-    // So that the log reaches back to the snapshot before the newest, should that be damaged.
+    // Keep the log back to the previous snapshot, in case the newest snapshot is damaged.
     consensus.entries_kept = consensus.entries_kept.max(2 * config.snapshot_every);
     Ok(consensus)
 }
 
-/// What `/readyz` looks at. A follower is as ready as a leader: any node takes any call.
+/// The checks of `/readyz`. A follower is as ready as a leader, because any node accepts any call.
 fn checks(node: &Node, data_dir: PathBuf, keychain: Arc<Keychain>) -> Checks {
     let (consensus, monitor) = (node.services.consensus().clone(), Arc::clone(&node.monitor));
     Arc::new(move || {
@@ -518,7 +519,7 @@ fn checks(node: &Node, data_dir: PathBuf, keychain: Arc<Keychain>) -> Checks {
                 "key-file",
                 keychain.has(wanted),
                 format!(
-                    "the key file is {ours}, and secrets are sealed with {wanted}: copy that of another node"
+                    "the key file is {ours}, but secrets are encrypted with {wanted}; copy the key file of another node"
                 ),
             ),
             Check::new(

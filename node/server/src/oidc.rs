@@ -24,19 +24,20 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::outbound::Connector;
 
-/// For one request, as in STS.
+/// The timeout of one request to a provider, as in STS.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// A key that its provider has withdrawn works this much longer.
+/// How long fetched keys are cached. A key that its provider has withdrawn works this much longer.
 const FRESH: Duration = Duration::from_mins(5);
-/// The same while the provider cannot be reached.
+/// How long cached keys stay usable while the provider cannot be reached.
 const STALE: Duration = Duration::from_hours(1);
-/// Anyone can send a token with an unknown key, so fetches are this far apart, and only so many calls wait for one.
+/// The least time between fetches. Anyone can send a token with an unknown key, so both the fetches and the calls that wait for
+/// them are limited.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
 const WAITING_MAX: usize = 256;
-/// Entries of deleted or changed providers are dropped beyond this.
+/// The cache is cleared beyond this size, which drops the entries of deleted or changed providers.
 const CACHED_MAX: usize = 256;
 
-/// A provider's `openid-configuration`. One that only issues tokens to pipelines has no endpoints.
+/// A provider's `openid-configuration`. A provider that only issues tokens to pipelines has no endpoints.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Discovery {
@@ -62,7 +63,7 @@ struct Entry {
 
 #[derive(Default)]
 pub(crate) struct Providers {
-    /// By id and thumbprints.
+    /// The cache, by provider id and thumbprints.
     entries: Mutex<BTreeMap<String, Arc<Entry>>>,
 }
 
@@ -90,7 +91,7 @@ impl Providers {
         token.verify(&published.keys, now)
     }
 
-    /// From the cache, if that is fresh and its keys `suffice`.
+    /// A provider's configuration and keys. They come from the cache if it is fresh and `suffice` accepts its keys, and are fetched otherwise.
     pub(crate) async fn published(
         &self,
         state: &State,
@@ -151,7 +152,7 @@ async fn fetch(state: &State, provider: &Record<Provider>) -> Result<Published, 
         issuer.trim_end_matches('/')
     );
     let discovery: Discovery = serde_json::from_slice(&get(&url).await?)
-        .map_err(|_| format!("{url} is no OpenID configuration"))?;
+        .map_err(|_| format!("{url} is not a valid OpenID configuration"))?;
     if discovery.issuer != issuer {
         return Err(format!(
             "{url} names the issuer {:.255}, not {issuer}",
@@ -167,7 +168,7 @@ async fn fetch(state: &State, provider: &Record<Provider>) -> Result<Published, 
     })
 }
 
-/// The body of a 200. It uses only HTTPS, and follows no redirect.
+/// Sends a request to a provider, and returns the body of a 200 response. It uses only HTTPS, and follows no redirect.
 pub(crate) async fn send(
     state: &State,
     provider: &Provider,

@@ -1,4 +1,4 @@
-//! Connects to the URLs of callers, through their guard.
+//! Connects to URLs that API callers supply. A `Guard` decides which addresses are allowed, which prevents server-side request forgery.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,8 @@ use tokio::net::{TcpStream, lookup_host};
 /// Each further address of a name is tried this much later (RFC 8305).
 const STAGGER: Duration = Duration::from_millis(250);
 
-/// It resolves a name once, so the name cannot lead elsewhere after the check.
+/// A TCP connector that checks addresses against the guard. It resolves a name only once, so the name cannot point elsewhere
+/// after the check.
 #[derive(Clone)]
 pub(crate) struct Connector(pub(crate) Option<Guard>);
 

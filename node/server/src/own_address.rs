@@ -1,4 +1,5 @@
-//! The address of a node that listens on all addresses and whose settings name none. It follows the machine.
+//! Detects the address of a node that listens on all addresses and has no address in its settings. Such a node follows changes of
+//! its machine's address.
 //!
 //! The node keeps the address that it was set up with, as long as the machine has that address. Otherwise it takes the address by which the machine
 //! reaches the other nodes, or else the address on the default route.
@@ -15,7 +16,7 @@ use crate::files::{Files as _, Fs};
 use crate::listeners::address_toward;
 use crate::members_file::last_known_peers;
 
-/// In the data directory: the address that the node was set up with.
+/// The file in the data directory that holds the address that the node was set up with.
 const FILE: &str = "address";
 /// Reserved for documentation, so the route to it is the default route. Nothing is sent to it.
 const ANY_OTHER_HOST: &str = "192.0.2.1:9";
@@ -49,7 +50,7 @@ pub(crate) fn detect(hosts: &[String]) -> Option<IpAddr> {
     })
 }
 
-/// `None` while the machine has no network.
+/// The address that the node should use now. `None` while the machine has no network.
 fn find(config: &Config, hosts: &[String]) -> Option<IpAddr> {
     let toward_peers =
         || detect(&[last_known_peers(config).unwrap_or_default(), hosts.to_vec()].concat());

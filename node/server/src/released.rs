@@ -1,4 +1,4 @@
-//! The paths that moved or renamed items had in a release.
+//! Keeps the public paths of earlier releases working, for items that have since been moved or renamed.
 #![expect(missing_docs, reason = "each item is documented where it is defined")]
 
 pub use crate::services::NodeServices as Rooms;
@@ -27,7 +27,7 @@ pub mod steward {
     pub use super::reconciler::Reconciler as Steward;
 }
 
-/// The controller `services` by itself.
+/// Runs only the `services` controller.
 pub mod reconciler {
     use std::sync::Arc;
 

@@ -19,7 +19,7 @@ use crate::gateway::Gateway;
 use crate::planner::Planner;
 use crate::registry::Registry;
 
-/// The services of one node, at work.
+/// The running services of one node.
 pub struct NodeServices {
     consensus: Consensus,
     dispatch: Dispatch,
@@ -54,7 +54,7 @@ impl NodeServices {
         )
     }
 
-    /// The same, with what the controllers reach outside the cluster.
+    /// Like [`open`](Self::open), but `outside` supplies the controllers' interface to external systems.
     #[must_use]
     pub fn open_with(
         consensus: Consensus,
@@ -107,19 +107,19 @@ impl NodeServices {
         }))
     }
 
-    /// What all services stand on.
+    /// The Raft node that all services use.
     #[must_use]
     pub fn consensus(&self) -> &Consensus {
         &self.consensus
     }
 
-    /// The way in for calls of users.
+    /// The entry point for API calls.
     #[must_use]
     pub fn gateway(&self) -> Gateway {
         self.gateway.clone()
     }
 
-    /// The way in for nodes and agents. Serve it in [`Consensus::runtime`].
+    /// The gRPC services for nodes and agents. Serve them in [`Consensus::runtime`].
     #[must_use]
     pub fn routes(&self) -> Routes {
         let routes = Routes::new(self.consensus.raft_service())
@@ -132,8 +132,8 @@ impl NodeServices {
         }
     }
 
-    /// Ends the services in order: disconnects agents, stops the leader's work, transfers leadership, and closes the log. The API listener must have
-    /// stopped before, and the peer listener must serve until after.
+    /// Ends the services in order: disconnects agents, stops the leader's work, transfers leadership, and closes the log. Stop
+    /// the API listener first, and keep the peer listener running until this returns.
     pub async fn close(self) {
         self.dispatch.shutdown().await;
         self.leader_stop.cancel();
@@ -251,7 +251,7 @@ mod tests {
         }
         let create = r#"{"clusterName":"c"}"#;
         let describe = r#"{"clusters":["c"]}"#;
-        // Two of these go one hop further.
+        // Two of these calls are forwarded to the leader.
         for (number, services) in (1..).zip(&nodes) {
             let answer = call(services, number, "CreateCluster", create).await;
             assert_eq!(answer.status, 200, "{answer:?}");

@@ -26,7 +26,8 @@ use crate::{ServerError, own_address};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Makes the next start found a closed cluster. Sets `advertise` if the node listens on all addresses.
+/// Prepares the data directory so that the node's next start founds a closed (TLS-only) cluster. Sets `advertise` if the node
+/// listens on all addresses.
 pub fn prepare_founding(config: &mut Config) -> Result<(), ServerError> {
     prepare(config, &[])?;
     let stored = Stored {
@@ -41,8 +42,8 @@ pub fn prepare_founding(config: &mut Config) -> Result<(), ServerError> {
     })?)
 }
 
-/// Makes the data directory that of a new member, and sets `advertise`, `region` and `account` unless they are set.
-/// Returns its id, and as flags the other settings that the cluster's nodes share.
+/// Joins a cluster, and initializes the data directory for the new member. Sets `advertise`, `region` and `account` unless they are set.
+/// Returns the node's id, and the cluster's other shared settings as flags.
 pub async fn join_cluster(
     config: &mut Config,
     token: &JoinToken,
@@ -83,7 +84,7 @@ pub fn write_restored_access_key(
     )
 }
 
-/// Refuses what would keep the node from starting, before a token is used.
+/// Checks for problems that would keep the node from starting, so that they do not waste a token.
 fn prepare(config: &mut Config, hosts: &[String]) -> Result<(), ServerError> {
     config.check()?;
     let older_ways = [

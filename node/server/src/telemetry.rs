@@ -13,12 +13,12 @@ use metrics_exporter_prometheus::{
 
 use crate::clock;
 
-/// Seconds, from a read out of memory to a call's whole time.
+/// Histogram buckets for durations, from an in-memory read up to a call's timeout.
 const SECONDS: [f64; 17] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     5.0, 10.0, 30.0,
 ];
-/// Bytes, from a heartbeat to a large snapshot.
+/// Histogram buckets for sizes, from a heartbeat up to a large snapshot.
 const BYTES: [f64; 8] = [
     256.0,
     1024.0,
@@ -29,12 +29,12 @@ const BYTES: [f64; 8] = [
     16_777_216.0,
     268_435_456.0,
 ];
-/// Everything else is a count: entries in a batch, asks in a plan.
+/// Histogram buckets for counts, such as the entries in a batch.
 const COUNTS: [f64; 11] = [
     1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0,
 ];
 
-/// What people read beside the name, where they choose a figure.
+/// The name and help text of each gauge.
 const GAUGES: [(&str, &str); 23] = [
     (
         "quorate_attention_items",
@@ -42,7 +42,7 @@ const GAUGES: [(&str, &str); 23] = [
     ),
     (
         "quorate_logs_disk_bytes",
-        "What the logs of tasks occupy on this node's disk.",
+        "Disk space that the logs of tasks use on this node.",
     ),
     (
         "quorate_metric_series",
@@ -64,7 +64,7 @@ const GAUGES: [(&str, &str); 23] = [
     ),
     (
         "quorate_snapshot_index",
-        "Index up to which a snapshot on disk has the state.",
+        "Index of the last log entry in the newest snapshot on disk.",
     ),
     ("quorate_snapshot_bytes", "Size of the newest snapshot."),
     (
@@ -83,10 +83,13 @@ const GAUGES: [(&str, &str); 23] = [
         "quorate_disk_is_slow",
         "1 if writing the log has taken longer than an election for a while.",
     ),
-    ("quorate_log_disk_bytes", "What the log occupies on disk."),
+    (
+        "quorate_log_disk_bytes",
+        "Disk space that the Raft log uses.",
+    ),
     (
         "quorate_log_blob_files",
-        "Files of sled that are never synced; there must be none.",
+        "Blob files in the sled log engine, which are never fsynced. Must be 0.",
     ),
     (
         "quorate_agents_connected",
@@ -208,7 +211,10 @@ const HISTOGRAMS: [(&str, &str); 4] = [
         "quorate_log_flush_seconds",
         "Time to make a batch of entries durable.",
     ),
-    ("quorate_log_flush_entries", "Entries in such a batch."),
+    (
+        "quorate_log_flush_entries",
+        "Entries in each batch that is made durable.",
+    ),
     (
         "quorate_snapshot_write_duration_seconds",
         "Time to write a snapshot.",
@@ -219,7 +225,7 @@ const HISTOGRAMS: [(&str, &str); 4] = [
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// Metrics were set up before, or the buckets are wrong.
-    #[error("set up metrics")]
+    #[error("could not set up metrics")]
     Metrics(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -232,7 +238,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Starts collecting, for the whole process. Once per process.
+    /// Installs the global metrics recorder. Call it once per process.
     pub fn start() -> Result<Self, TelemetryError> {
         let recorder = recorder().map_err(|error| TelemetryError::Metrics(error.into()))?;
         let handle = recorder.handle();
@@ -246,7 +252,7 @@ impl Metrics {
         })
     }
 
-    /// Metrics that nothing records to, for tests of what shows them.
+    /// Metrics without a global recorder, for tests of the health listener.
     #[cfg(test)]
     pub(crate) fn unregistered() -> Self {
         let handle = recorder().expect("the buckets are constants").handle();
@@ -267,7 +273,7 @@ impl Metrics {
         self.handle.render() + &of_tasks.unwrap_or_default()
     }
 
-    /// Adds the use of tasks.
+    /// Adds the tasks' resource usage to the rendered metrics.
     pub(crate) fn with(self, monitor: Arc<crate::monitoring::Monitor>) -> Self {
         Self {
             monitor: Some(monitor),
@@ -330,7 +336,7 @@ fn describe() {
     );
 }
 
-/// The figures that every Prometheus client library gives for its process.
+/// The standard `process_*` metrics of Prometheus client libraries.
 struct Process {
     start: Duration,
 }
@@ -342,7 +348,7 @@ impl Process {
         }
     }
 
-    /// Reads the figures again. A system without `/proc` lacks them.
+    /// Updates the process metrics. Most are missing on a system without `/proc`.
     fn record(&self) {
         gauge!("process_start_time_seconds").set(self.start.as_secs_f64());
         if let Ok(descriptors) = fs::read_dir("/proc/self/fd") {
@@ -372,7 +378,7 @@ struct Stat {
 }
 
 impl Stat {
-    /// Fields are counted from behind the command's name, which may hold spaces and parentheses.
+    /// Parses the file. Fields are counted from the end of the command's name, which may contain spaces and parentheses.
     fn parse(text: &str) -> Option<Self> {
         let (_, fields) = text.rsplit_once(')')?;
         let fields: Vec<&str> = fields.split_whitespace().collect();

@@ -12,7 +12,7 @@ use crate::model::{DEPTH, Model};
 
 const EPOCH_TAG: u64 = 1;
 
-/// The input in a body. An empty body is an empty input.
+/// Decodes a request body to JSON. An empty body is an empty input.
 pub fn decode(mut body: &[u8]) -> Result<Value, Exception> {
     if body.is_empty() {
         return Ok(Map::new().into());

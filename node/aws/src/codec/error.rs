@@ -1,4 +1,4 @@
-//! Error responses in each protocol, including those that no service here speaks.
+//! Encodes error responses in every AWS protocol, including protocols that none of Quorate's services uses.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::xml::Document;
 use crate::model::Model;
 
-/// An error that is about to be encoded. The XML encoders return the status too, because some errors have another one there.
+/// An error that is about to be encoded. The XML encoders also return the HTTP status, because some errors have a different status in XML.
 pub struct ErrorResponse<'a> {
     name: String,
     message: String,
@@ -27,7 +27,7 @@ impl<'a> ErrorResponse<'a> {
         }
     }
 
-    /// The status in REST JSON, whose body is that of AWS JSON.
+    /// The HTTP status for REST JSON. That protocol's error body is the same as in AWS JSON.
     pub fn status(&self) -> u16 {
         let declared = self
             .model
@@ -37,7 +37,7 @@ impl<'a> ErrorResponse<'a> {
             .unwrap_or(self.status)
     }
 
-    /// AWS Query.
+    /// Encodes the error for AWS Query.
     pub fn query(&self, request_id: &str) -> (u16, Bytes) {
         let (code, status) = self.xml_code("ValidationError");
         let namespace = self.model.map_or("", |model| &model.xml_namespace);
@@ -51,7 +51,7 @@ impl<'a> ErrorResponse<'a> {
         (status, body)
     }
 
-    /// EC2.
+    /// Encodes the error for EC2's variant of AWS Query.
     pub fn ec2(&self, request_id: &str) -> (u16, Bytes) {
         let (code, status) = self.xml_code("InvalidParameterValue");
         let body = Document::build("Response", "", |xml| {
@@ -63,7 +63,7 @@ impl<'a> ErrorResponse<'a> {
         (status, body)
     }
 
-    /// REST XML, as S3 has it.
+    /// Encodes the error for REST XML, in S3's format.
     pub fn rest_xml(&self, request_id: &str) -> (u16, Bytes) {
         let body = Document::build("Error", "", |xml| {
             self.write(xml, self.xml_code("InvalidArgument").0);
@@ -77,7 +77,7 @@ impl<'a> ErrorResponse<'a> {
         )
     }
 
-    /// rpc-v2-cbor.
+    /// Encodes the error for rpc-v2-cbor.
     pub fn cbor(&self) -> Bytes {
         let members = [("__type", &self.name), ("message", &self.message)];
         super::cbor::to_bytes(&ciborium::Value::Map(
@@ -87,7 +87,7 @@ impl<'a> ErrorResponse<'a> {
         ))
     }
 
-    /// The header `x-amzn-query-error`, from which clients of a service that began with AWS Query take the error's code.
+    /// The value of the header `x-amzn-query-error`. Clients of a service that originally used AWS Query read the error code from it.
     pub fn query_header(&self) -> String {
         let (code, status) = self.xml_code("ValidationError");
         format!(
@@ -101,7 +101,8 @@ impl<'a> ErrorResponse<'a> {
         xml.text_element("Message", &self.message);
     }
 
-    /// The XML protocols have their own names for common errors. `invalid` is the one for an invalid parameter.
+    /// The error's code and status in the XML protocols, which have their own names for common errors. `invalid` is the code for
+    /// an invalid parameter.
     fn xml_code(&self, invalid: &'static str) -> (&str, u16) {
         let declared = self
             .model

@@ -19,20 +19,20 @@ pub mod xml;
 pub enum Protocol {
     /// AWS JSON 1.1. `X-Amz-Target` is the prefix, a dot and the operation.
     Json {
-        /// What stands before the dot.
+        /// The part of `X-Amz-Target` before the dot.
         target_prefix: &'static str,
     },
     /// AWS Query: a form in, XML out.
     Query,
     /// AWS Query, AWS JSON 1.0 or rpc-v2-cbor, as the client chooses. Errors carry their Query code in a header.
     QueryCompatible {
-        /// What stands before the dot in `X-Amz-Target`, and after `/service/` in the path of CBOR.
+        /// The part of `X-Amz-Target` before the dot. With CBOR it follows `/service/` in the path.
         target_prefix: &'static str,
     },
     /// EC2's variant of AWS Query.
     Ec2Query,
     /// REST JSON. Method and path name the operation.
     RestJson,
-    /// The same with bodies in XML.
+    /// REST XML. Method and path name the operation, and bodies are XML.
     RestXml,
 }

@@ -32,7 +32,7 @@ impl Form {
         Ok(Self(form))
     }
 
-    /// The operation that it names.
+    /// The operation, which is the `Action` parameter.
     pub fn action(&self) -> Option<&str> {
         self.0.get("Action").map(String::as_str)
     }
@@ -130,7 +130,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// `None` if no parameter is at or below `path`.
+    /// Decodes the value at `path`. Returns `None` if no parameter is at or below that path.
     fn value(
         &self,
         id: ShapeId,

@@ -1,4 +1,5 @@
-//! What REST JSON and REST XML share: routes, and the members in the path, the query string and headers.
+//! Code shared by REST JSON and REST XML. It routes a request to its operation, and decodes the members in the path, the query
+//! string and the headers.
 
 use http::request::Parts;
 use percent_encoding::percent_decode_str;
@@ -12,7 +13,8 @@ use crate::model::{Model, Operation};
 
 type Labels = Vec<(String, String)>;
 
-/// Of the routes that match, the one with the fewest labels.
+/// Finds the request's operation and its labels, which are the path's parameters. If several routes match, the route with the
+/// fewest labels wins.
 pub(super) fn route<'m>(model: &'m Model, head: &Parts) -> Result<(&'m str, Labels), Exception> {
     let path = head.uri.path();
     let own = model
@@ -35,7 +37,7 @@ pub(super) fn route<'m>(model: &'m Model, head: &Parts) -> Result<(&'m str, Labe
     }
 }
 
-/// `None` if `path` does not match `template`.
+/// Extracts the labels from `path`. Returns `None` if the path does not match `template`.
 fn labels(template: &str, path: &str) -> Option<Labels> {
     let (mut labels, mut rest) = (Labels::new(), path.trim_matches('/'));
     for expected in template.split('/').filter(|segment| !segment.is_empty()) {
@@ -108,7 +110,7 @@ pub(super) fn add_head(
     Ok(())
 }
 
-/// Of a success.
+/// The HTTP status of a successful response.
 pub(super) fn status(operation: &Operation) -> u16 {
     operation
         .http

@@ -1,4 +1,4 @@
-//! REST XML as Route 53 has it: without attributes, maps, flattened lists or recursive shapes.
+//! The subset of REST XML that Route 53 uses. It has no attributes, maps, flattened lists or recursive shapes.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -15,7 +15,7 @@ use crate::model::shape::{Shape, ShapeId};
 use crate::model::wire::Location;
 use crate::model::{self, Model};
 
-/// A full change batch of Route 53 has less than half as many.
+/// The most XML elements in a request. Route 53's largest change batch has fewer than half as many.
 const ELEMENTS_MAX: usize = 20_000;
 
 /// The operation that a request names, and its input.
@@ -100,7 +100,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// `None` at the end of the parent.
+    /// Reads the start of the next child element. Returns `None` at the end of the parent.
     fn child(&mut self, is_root: bool) -> Result<Option<BytesStart<'a>>, Exception> {
         loop {
             match self.event()? {

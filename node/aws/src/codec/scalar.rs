@@ -1,4 +1,4 @@
-//! Scalars as text, in forms, paths, headers and XML.
+//! Converts scalar values to and from the text that forms, paths, headers and XML use.
 
 use jiff::Timestamp;
 use serde_json::{Number, Value};
@@ -42,7 +42,7 @@ pub(super) fn epoch_seconds(text: &str) -> Option<Value> {
     Some((time.as_millisecond() as f64 / 1000.0).into())
 }
 
-/// Timestamps become ISO 8601.
+/// Formats a value as text. Timestamps become ISO 8601.
 pub(super) fn text(shape: &Shape, value: &Value) -> String {
     match (shape, value) {
         (_, Value::String(text)) => text.clone(),

@@ -1,4 +1,4 @@
-//! Bounds the memory that a body takes once it is decoded. Three bytes of CBOR can be a map, which takes hundreds.
+//! Limits the memory that a decoded body uses. Three bytes of CBOR can encode a map, which takes hundreds of bytes in memory.
 //!
 //! A large body is measured before anything is built from it.
 
@@ -13,21 +13,21 @@ use crate::model::DEPTH;
 
 /// A decoded body may take this many times its length.
 const FACTOR: usize = 30;
-/// Any body may take this much. The densest valid inputs, such as a definition full of short variables, exceed the factor.
+/// Any body may use this much memory. The densest valid inputs, such as a task definition full of short variables, exceed [`FACTOR`].
 const FLOOR: usize = 4 << 20;
-/// No body of this length can reach the floor.
+/// A body up to this length cannot reach [`FLOOR`], so it is not measured.
 const SMALL: usize = FLOOR / 512;
 
-/// A node of a map, which holds up to eleven members and is at least half full.
+/// The size of a B-tree node of a map. A node holds up to eleven members, and is at least half full.
 const NODE: usize = 640;
 const MEMBERS_PER_NODE: usize = 6;
 /// A list starts with room for four items, and doubles.
 const LIST: usize = 128;
 const ITEM: usize = 48;
-/// The allocator's share of a string.
+/// The allocator's overhead for one string.
 const TEXT: usize = 16;
 
-/// Refuses JSON that is malformed or would take too much.
+/// Rejects a large JSON body that is malformed or would use too much memory.
 pub fn check_json(body: &[u8]) -> Result<(), Exception> {
     if body.len() <= SMALL {
         return Ok(());
@@ -41,7 +41,7 @@ pub fn check_json(body: &[u8]) -> Result<(), Exception> {
     check(size, body.len())
 }
 
-/// `None` if it is malformed.
+/// Rejects CBOR that would use too much memory. Returns `None` if the CBOR is malformed.
 pub(super) fn check_cbor(body: &[u8]) -> Option<Result<(), Exception>> {
     if body.len() <= SMALL {
         return Some(Ok(()));
@@ -50,7 +50,8 @@ pub(super) fn check_cbor(body: &[u8]) -> Option<Result<(), Exception>> {
     Some(check(size, body.len()))
 }
 
-/// `names` are sorted. Each takes a place in the form, and each new path to a name is a structure or a list.
+/// Rejects a form that would use too much memory. `names` must be sorted. Each name costs a map entry, and each new path prefix
+/// costs a structure or a list.
 pub(super) fn check_form<'a>(
     names: impl Iterator<Item = &'a str>,
     length: usize,

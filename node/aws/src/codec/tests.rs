@@ -1,4 +1,4 @@
-//! Every codec against botocore: it decodes what botocore serializes, and botocore parses what it encodes.
+//! Tests every codec against botocore: the codec must decode botocore's requests, and botocore must parse the codec's responses.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -97,7 +97,7 @@ fn encode(model: &Model, protocol: Protocol, case: &Value) -> Vec<Value> {
     [success].into_iter().chain(errors).map(pair).collect()
 }
 
-/// JSON does not tell `5` from `5.0`, and `Value` does.
+/// Converts all numbers to floats, because `Value` distinguishes `5` from `5.0` and JSON does not.
 fn with_floats(value: &Value) -> Value {
     match value {
         Value::Number(number) => number.as_f64().into(),

@@ -42,7 +42,7 @@ pub fn encode(
 pub(super) struct Document(Writer<Vec<u8>>);
 
 impl Document {
-    /// An empty `namespace` is left out.
+    /// Builds a document with the root element `root`. An empty `namespace` is left out.
     pub(super) fn build(root: &str, namespace: &str, content: impl FnOnce(&mut Self)) -> Bytes {
         let mut xml = Self(Writer::new(Vec::new()));
         let namespace = (!namespace.is_empty()).then_some(("xmlns", namespace));
@@ -64,7 +64,8 @@ impl Document {
         self.element(name, |xml| xml.text(text));
     }
 
-    /// XML 1.0 cannot hold most control characters, even escaped, and a client would fail to parse the whole response.
+    /// Writes text, and replaces control characters. XML 1.0 cannot hold most of them even escaped, and a client would fail to
+    /// parse the whole response.
     fn text(&mut self, text: &str) {
         let is_illegal = |c: char| {
             (c < ' ' && !matches!(c, '\t' | '\n' | '\r')) || matches!(c, '\u{fffe}' | '\u{ffff}')
@@ -80,7 +81,7 @@ impl Document {
             .expect("writing to a Vec cannot fail");
     }
 
-    /// What is inside the element of `value`.
+    /// Writes `value` as the content of the current element.
     pub(super) fn content(&mut self, shapes: &Shapes, id: ShapeId, value: &Value) {
         match shapes.get(id) {
             Shape::Structure(structure) => {

@@ -1,4 +1,4 @@
-//! One walk over a value and its shape, used in both directions: what callers send and what we answer.
+//! Validates a JSON value against its shape. The same code checks callers' requests and Quorate's responses.
 
 use std::fmt::Write as _;
 
@@ -9,19 +9,19 @@ use serde_json::Value;
 use super::shape::{Bounds, Shape, ShapeId, Shapes, Structure};
 use crate::exception::{Exception, Kind};
 
-/// Whose value is checked.
+/// Whether a request or a response is validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// A caller's: unknown members and `null` pass, as they do on AWS.
+    /// A request. Unknown members and `null` are accepted, as on AWS.
     Input,
-    /// Ours: nothing passes that the model does not show.
+    /// A response. Anything that the model does not define is an error.
     Output,
 }
 
 /// Where a value breaks its shape, and how.
 #[derive(Debug)]
 pub(super) struct Fault {
-    /// From the innermost outwards, as it is found while the walk returns.
+    /// The path to the invalid value, innermost step first, because steps are added as the recursion returns.
     path: Vec<Step>,
     problem: Problem,
 }
@@ -231,7 +231,7 @@ impl Fault {
         self
     }
 
-    /// The refusal that a caller sees, in the words that AWS's services use.
+    /// The error for the caller, worded as AWS's services word it.
     pub(super) fn exception(&self, invalid: Kind) -> Exception {
         let path = self.path();
         match &self.problem {
@@ -305,7 +305,7 @@ fn token(value: &Value) -> &'static str {
     }
 }
 
-/// Characters of a refused value that a message repeats; enough to recognise it, too little to fill a log.
+/// How many characters of an invalid value an error quotes. They are enough to recognise the value, and too few to fill a log.
 const SHOWN: usize = 64;
 
 fn shown(value: &Value) -> String {

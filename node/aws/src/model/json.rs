@@ -1,7 +1,6 @@
-//! JSON from outside: depth limited and no key twice in one object.
+//! Parses untrusted JSON. It limits the nesting depth, and rejects duplicate keys.
 //!
-//! A second key with the same name is how two parsers are made to read two different requests (one checks the first,
-//! the other acts on the last), so it is refused like any malformed body.
+//! Duplicate keys could make two parsers read different requests: one might validate the first value while the other acts on the last.
 
 use std::fmt;
 
@@ -14,13 +13,13 @@ use crate::exception::{Exception, Kind};
 /// from what could exhaust a stack.
 pub const DEPTH: usize = 64;
 
-/// Begins the keys by which `serde_json` speaks to itself. An object that begins with one is read, the next time, as the JSON in its text: not as what was
-/// checked here.
+/// The prefix of `serde_json`'s internal keys. If an object starts with such a key, the next parse treats its string value as
+/// embedded JSON, which was not validated here.
 const RESERVED: &str = "$serde_json::private::";
 
-/// Refuses a key that nobody may use, and one that is there already.
-pub(super) fn check_key<E: Error>(key: &str, is_there: bool) -> Result<(), E> {
-    if is_there {
+/// Rejects a reserved key or a duplicate key.
+pub(super) fn check_key<E: Error>(key: &str, is_duplicate: bool) -> Result<(), E> {
+    if is_duplicate {
         Err(E::custom("a key appears twice in one object"))
     } else if key.starts_with(RESERVED) {
         Err(E::custom(format_args!(
@@ -45,7 +44,7 @@ pub fn parse(body: &[u8]) -> Result<Value, Exception> {
     })
 }
 
-/// How many levels are left.
+/// Deserializes a value that may have this many more levels of nesting.
 struct Level(usize);
 
 impl Level {

@@ -1,7 +1,7 @@
-//! Service models as data: which operations exist, what their inputs and outputs look like, and how they travel.
+//! Service models, which describe each service's operations, their inputs and outputs, and their wire format.
 //!
-//! Each model is botocore's without its prose (see `reduce.py`), embedded and parsed once. Every input is validated against it before the call
-//! goes anywhere; tests check every output.
+//! Each model is botocore's model without the documentation (see `reduce.py`). It is embedded in the binary and parsed once.
+//! Every input is validated against it before the call is handled. Tests validate every output.
 
 mod check;
 mod json;
@@ -41,10 +41,10 @@ pub struct Model {
     target_prefix: String,
     pub(crate) xml_namespace: String,
     pub(crate) operations: BTreeMap<String, Operation>,
-    /// The service's other operations.
+    /// The operations that AWS has and Quorate does not support.
     pub(crate) unsupported: BTreeMap<String, Option<Route>>,
     pub(crate) shapes: Shapes,
-    /// By the name of the error's shape.
+    /// Each error's code and status, by the name of its shape.
     pub(crate) error_codes: BTreeMap<String, ErrorCode>,
     /// The error for input that breaks a constraint.
     pub(crate) invalid: Kind,
@@ -54,7 +54,7 @@ pub(crate) struct Operation {
     pub(crate) input: ShapeId,
     pub(crate) output: ShapeId,
     errors: Vec<String>,
-    /// Only in a REST protocol.
+    /// The HTTP method and path. Only REST protocols have them.
     pub(crate) http: Option<Route>,
 }
 
@@ -72,7 +72,7 @@ impl Model {
         self.operations.keys().map(String::as_str)
     }
 
-    /// What stands before the dot in `X-Amz-Target`; empty in other protocols than JSON 1.1.
+    /// The part of `X-Amz-Target` before the dot. It is empty for protocols without that header.
     pub fn target_prefix(&self) -> &str {
         &self.target_prefix
     }
@@ -93,7 +93,7 @@ impl Model {
     pub fn accepts_streaming(&self, operation: &str, body: &[u8]) -> bool {
         self.operations
             .get(operation)
-            .is_some_and(|known| self.shapes.takes(known.input, body))
+            .is_some_and(|known| self.shapes.accepts(known.input, body))
     }
 
     pub(crate) fn find(&self, operation: &str) -> Result<&Operation, Exception> {
@@ -102,13 +102,13 @@ impl Model {
             .ok_or_else(|| Exception::unknown_operation(operation))
     }
 
-    /// Whether AWS has the operation, be it in the model or not.
+    /// Whether the AWS service has this operation, even if Quorate does not support it.
     #[must_use]
     pub fn is_of_aws(&self, name: &str) -> bool {
         self.operations.contains_key(name) || self.unsupported.contains_key(name)
     }
 
-    /// The operation's name as the model owns it, if the model has it.
+    /// The operation's name, borrowed from the model. `None` if the model lacks the operation.
     pub fn operation(&self, name: &str) -> Option<&str> {
         self.operations
             .get_key_value(name)
@@ -146,7 +146,7 @@ impl Model {
         }
     }
 
-    /// As [`Self::prune_input`] for an output, which may come from a row that holds more.
+    /// Like [`Self::prune_input`], but for an output. An output may come from a stored row that has more members.
     pub fn prune_output(&self, operation: &str, output: &mut Value) {
         if let Some(operation) = self.operations.get(operation) {
             self.shapes.prune(operation.output, output);

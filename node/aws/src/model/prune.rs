@@ -1,4 +1,5 @@
-//! An input without what the model does not know of it: members of other releases, and `null`, which is the same as absent.
+//! Finds and removes members that the model does not know, such as those of other API versions. `null` members are removed too,
+//! because `null` means absent.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Shapes as the checker walks them: names resolved to indexes once, so that a check follows no strings but the caller's.
+//! The shapes (types) of a model. References between shapes are resolved to indexes at load time, so validation looks up only the
+//! caller's member names.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,7 +10,7 @@ use super::wire::{Binding, Bindings, ErrorCode, Route};
 use super::{Model, Operation};
 use crate::exception::Kind;
 
-/// A shape's place in [`Shapes`].
+/// A shape's index in [`Shapes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ShapeId(usize);
 
@@ -22,7 +23,7 @@ impl Shapes {
         &self.0[id.0]
     }
 
-    /// How `part` of a shape travels: a member's name, or `member`, `key` or `value` of a list or map.
+    /// How one part of a shape is serialized. `part` is a member's name, or `member`, `key` or `value` for a list or map.
     pub(crate) fn binding(&self, id: ShapeId, part: &str) -> &Binding {
         self.1[id.0].get(part).unwrap_or(Binding::PLAIN)
     }
@@ -240,7 +241,7 @@ impl ShapeSource {
             "double" => Shape::Double { range: bounds },
             "boolean" => Shape::Boolean,
             "timestamp" => Shape::Timestamp,
-            other => return Err(format!("type {other} has no rule here")),
+            other => return Err(format!("the shape type {other} is not supported")),
         })
     }
 }

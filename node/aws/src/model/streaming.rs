@@ -1,5 +1,6 @@
-//! Validates a body while it is parsed, without building its value. Nearly every input is valid, and building one costs several times as much.
-//! What this validator does not accept is parsed again by `json` and `check`, which produce the error message.
+//! Validates a body while it is parsed, without building a `Value`. This is the fast path: nearly every input is valid, and
+//! building the value costs several times as much.
+//! A body that this validator does not accept is parsed again by `json` and `check`, which produce the error message.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,12 +10,12 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use super::json::{DEPTH, check_key};
 use super::shape::{Shape, ShapeId, Shapes, Structure};
 
-/// Members for which there is room at first; few structures of a caller have more.
+/// The initial capacity for a structure's members. Few requests have more.
 const MEMBERS: usize = 8;
 
 impl Shapes {
-    /// Whether the body is beyond doubt an input of this shape. One that is not taken may be right, too: with members that the model does not know.
-    pub(super) fn takes(&self, id: ShapeId, body: &[u8]) -> bool {
+    /// Whether the body is certainly valid for this shape. A rejected body may still be valid, for example if it has unknown members.
+    pub(super) fn accepts(&self, id: ShapeId, body: &[u8]) -> bool {
         let mut source = serde_json::Deserializer::from_slice(body);
         let validator = StreamingValidator {
             shapes: self,
@@ -34,23 +35,23 @@ impl Shapes {
 struct StreamingValidator<'a> {
     shapes: &'a Shapes,
     shape: &'a Shape,
-    /// Of nesting, that are left.
+    /// How many more levels of nesting are allowed.
     levels: usize,
-    /// `null` is the same as absent where a member stands, and nowhere else.
+    /// Whether the value is a structure's member. Only there does `null` mean absent.
     is_member: bool,
 }
 
-/// What a value is to the structure that it is a member of.
+/// Whether a member has a value, for checking required members and unions.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Seen {
+enum Presence {
     Null,
-    /// An empty text, which is not enough where a member is required.
+    /// An empty string, which does not satisfy a required member.
     Blank,
     Value,
 }
 
 impl<'a> StreamingValidator<'a> {
-    /// The same for what is inside of this value.
+    /// A validator for a value that is nested one level deeper.
     fn inside<E: Error>(self, shape: &'a Shape, is_member: bool) -> Result<Self, E> {
         let levels = self.levels.checked_sub(1).ok_or_else(refused::<E>)?;
         Ok(Self {
@@ -61,9 +62,9 @@ impl<'a> StreamingValidator<'a> {
         })
     }
 
-    fn number<E: Error>(self, whole: Option<i64>, number: f64) -> Result<Seen, E> {
+    fn number<E: Error>(self, whole: Option<i64>, number: f64) -> Result<Presence, E> {
         let is_integer = whole.is_some_and(|whole| i32::try_from(whole).is_ok());
-        taken(match self.shape {
+        accept_if(match self.shape {
             Shape::Integer { range } => is_integer && range.hold(number),
             Shape::Long { range } => whole.is_some() && range.hold(number),
             Shape::Double { range } => range.hold(number),
@@ -76,9 +77,9 @@ impl<'a> StreamingValidator<'a> {
         self,
         structure: &'a Structure,
         mut members: A,
-    ) -> Result<Seen, A::Error> {
+    ) -> Result<Presence, A::Error> {
         let inside = self.inside(self.shape, true)?;
-        let mut given: Vec<(&str, Seen)> = Vec::with_capacity(MEMBERS);
+        let mut given: Vec<(&str, Presence)> = Vec::with_capacity(MEMBERS);
         while let Some((name, id)) = members.next_key_seed(Name(structure))? {
             if given.iter().any(|(other, _)| *other == name) {
                 return Err(refused());
@@ -87,13 +88,17 @@ impl<'a> StreamingValidator<'a> {
             let seen = members.next_value_seed(StreamingValidator { shape, ..inside })?;
             given.push((name, seen));
         }
-        let is_given = |name: &String| given.contains(&(name.as_str(), Seen::Value));
-        let set = given.iter().filter(|(_, seen)| *seen != Seen::Null);
+        let is_given = |name: &String| given.contains(&(name.as_str(), Presence::Value));
+        let set = given.iter().filter(|(_, seen)| *seen != Presence::Null);
         let is_one = !structure.is_union || set.count() <= 1;
-        taken(is_one && structure.required.iter().all(is_given))
+        accept_if(is_one && structure.required.iter().all(is_given))
     }
 
-    fn map<'de, A: MapAccess<'de>>(self, value: ShapeId, mut entries: A) -> Result<Seen, A::Error> {
+    fn map<'de, A: MapAccess<'de>>(
+        self,
+        value: ShapeId,
+        mut entries: A,
+    ) -> Result<Presence, A::Error> {
         let inside = self.inside(self.shapes.get(value), false)?;
         let mut keys = BTreeSet::new();
         while let Some(key) = entries.next_key::<String>()? {
@@ -101,42 +106,42 @@ impl<'a> StreamingValidator<'a> {
             keys.insert(key);
             entries.next_value_seed(inside)?;
         }
-        Ok(Seen::Value)
+        Ok(Presence::Value)
     }
 }
 
 impl<'de> DeserializeSeed<'de> for StreamingValidator<'_> {
-    type Value = Seen;
+    type Value = Presence;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Seen, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Presence, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
 impl<'de> Visitor<'de> for StreamingValidator<'_> {
-    type Value = Seen;
+    type Value = Presence;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("what the model says")
     }
 
-    fn visit_bool<E: Error>(self, _: bool) -> Result<Seen, E> {
-        taken(matches!(self.shape, Shape::Boolean))
+    fn visit_bool<E: Error>(self, _: bool) -> Result<Presence, E> {
+        accept_if(matches!(self.shape, Shape::Boolean))
     }
 
-    fn visit_i64<E: Error>(self, value: i64) -> Result<Seen, E> {
+    fn visit_i64<E: Error>(self, value: i64) -> Result<Presence, E> {
         self.number(Some(value), value as f64)
     }
 
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Seen, E> {
+    fn visit_u64<E: Error>(self, value: u64) -> Result<Presence, E> {
         self.number(i64::try_from(value).ok(), value as f64)
     }
 
-    fn visit_f64<E: Error>(self, value: f64) -> Result<Seen, E> {
+    fn visit_f64<E: Error>(self, value: f64) -> Result<Presence, E> {
         self.number(None, value)
     }
 
-    fn visit_str<E: Error>(self, text: &str) -> Result<Seen, E> {
+    fn visit_str<E: Error>(self, text: &str) -> Result<Presence, E> {
         let Shape::String {
             allowed,
             length,
@@ -153,14 +158,14 @@ impl<'de> Visitor<'de> for StreamingValidator<'_> {
                 .as_ref()
                 .is_none_or(|pattern| pattern.is_match(text));
         let is_blank = text.is_empty();
-        taken(fits).map(|seen| if is_blank { Seen::Blank } else { seen })
+        accept_if(fits).map(|seen| if is_blank { Presence::Blank } else { seen })
     }
 
-    fn visit_unit<E: Error>(self) -> Result<Seen, E> {
-        taken(self.is_member).map(|_| Seen::Null)
+    fn visit_unit<E: Error>(self) -> Result<Presence, E> {
+        accept_if(self.is_member).map(|_| Presence::Null)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Seen, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Presence, A::Error> {
         let Shape::List { member, length } = self.shape else {
             return Err(refused());
         };
@@ -169,10 +174,10 @@ impl<'de> Visitor<'de> for StreamingValidator<'_> {
         while items.next_element_seed(inside)?.is_some() {
             count += 1;
         }
-        taken(length.hold(count as f64))
+        accept_if(length.hold(count as f64))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Seen, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Presence, A::Error> {
         match self.shape {
             Shape::Structure(structure) => self.structure(structure, entries),
             Shape::Map { value } => self.map(*value, entries),
@@ -207,15 +212,15 @@ impl<'a> Visitor<'_> for Name<'a> {
     }
 }
 
-fn taken<E: Error>(fits: bool) -> Result<Seen, E> {
+fn accept_if<E: Error>(fits: bool) -> Result<Presence, E> {
     if fits {
-        Ok(Seen::Value)
+        Ok(Presence::Value)
     } else {
         Err(refused())
     }
 }
 
-/// Nobody reads it.
+/// The error for any rejected input. Its text is never shown.
 fn refused<E: Error>() -> E {
-    E::custom("not beyond doubt")
+    E::custom("rejected by the fast path")
 }

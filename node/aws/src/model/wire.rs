@@ -1,10 +1,10 @@
-//! What a model says about protocols other than JSON 1.1: names and places of members, routes, and error codes.
+//! The parts of a model that protocols other than JSON 1.1 need: the wire names and locations of members, routes, and error codes.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// The parts of one shape that do not travel under their own name in the body.
+/// The parts of one shape that are serialized under another name, or outside the body.
 pub(crate) type Bindings = BTreeMap<String, Binding>;
 
 /// botocore's serialization traits of one member.
@@ -50,7 +50,7 @@ pub(crate) enum Location {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Route {
     pub(crate) method: String,
-    /// With `{Label}` and `{Label+}`.
+    /// The path template, with the placeholders `{Label}` and `{Label+}`.
     pub(crate) request_uri: String,
     pub(crate) response_code: Option<u16>,
 }

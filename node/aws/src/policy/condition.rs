@@ -1,4 +1,4 @@
-//! The condition operators.
+//! Parses and evaluates the `Condition` block of an IAM policy statement.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use jiff::tz::Offset;
 use super::Keys;
 use super::pattern::Pattern;
 
-/// One key under one operator.
+/// One condition: an operator that is applied to one condition key.
 #[derive(Debug)]
 pub(super) struct Condition {
     key: String,
@@ -88,7 +88,7 @@ impl Condition {
         &self.key
     }
 
-    /// The patterns of which a value has to match one, if it compares strings.
+    /// For a string condition that is not negated, the patterns that a value must match one of.
     pub(super) fn required_patterns(&self) -> Option<&[Pattern]> {
         match &self.test {
             Test::Equals(patterns) | Test::EqualsIgnoreCase(patterns) | Test::Like(patterns)

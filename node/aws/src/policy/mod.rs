@@ -1,4 +1,4 @@
-//! IAM's policy language: parsing a document, and deciding a request. Pure.
+//! Parses IAM policy documents, and evaluates requests against them. This module does no I/O.
 //!
 //! An explicit deny wins over an allow, and without an allow the request is denied.
 
@@ -14,7 +14,7 @@ use self::condition::Condition;
 pub use self::parse::{DOCUMENT_BYTES_MAX, PolicyError, PolicyKind};
 use self::pattern::Pattern;
 
-/// Among [`Request::principals`], this and a provider's ARN name a `Federated` principal.
+/// In [`Request::principals`], a `Federated` principal is this prefix followed by its provider's ARN.
 pub const FEDERATED: &str = "federated ";
 
 /// A parsed policy document.
@@ -26,11 +26,11 @@ pub struct Policy {
 /// One statement of a policy.
 #[derive(Debug)]
 pub struct Statement {
-    /// Its place in the document, from 1.
+    /// The statement's position in the document, starting at 1.
     number: usize,
     sid: Option<String>,
     allows: bool,
-    /// In lower case.
+    /// The actions, in lower case.
     actions: Selector,
     /// Absent in a trust policy.
     resources: Option<Selector>,
@@ -101,10 +101,10 @@ impl Keys {
     }
 }
 
-/// What is decided.
+/// A request to authorize.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Such as `ecs:RunTask`.
+    /// The IAM action, such as `ecs:RunTask`.
     pub action: &'a str,
     /// An ARN, or `*`.
     pub resource: &'a str,
@@ -125,7 +125,7 @@ pub enum Decision<'a> {
     ImplicitDeny,
 }
 
-/// Decides a request by named policies.
+/// Evaluates a request against policies, each of which comes with its name.
 pub fn evaluate<'a>(
     policies: impl IntoIterator<Item = (&'a str, &'a Policy)>,
     request: &Request<'_>,
@@ -190,7 +190,7 @@ impl Statement {
             .selects(|pattern| pattern.matches(&action, &keys))
     }
 
-    /// Otherwise it denies.
+    /// Whether the statement's effect is `Allow` and not `Deny`.
     #[must_use]
     pub fn allows(&self) -> bool {
         self.allows

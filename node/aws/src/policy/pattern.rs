@@ -1,10 +1,10 @@
-//! Text with the wildcards `*` and `?` and with policy variables.
+//! Matches the patterns in IAM policies, which may contain the wildcards `*` and `?` and policy variables.
 
 use std::borrow::Cow;
 
 use super::Keys;
 
-/// Symbols of a pattern are bytes of UTF-8, and these two.
+/// One element of a pattern: a UTF-8 byte, or one of the wildcards [`STAR`] and [`ANY`].
 type Symbol = u16;
 const STAR: Symbol = 256;
 const ANY: Symbol = 257;
@@ -27,7 +27,7 @@ struct Variable {
 }
 
 impl Pattern {
-    /// `None` if a variable is malformed. Without `has_variables`, `${` is ordinary text.
+    /// Parses a pattern, or returns `None` if a variable is malformed. Without `has_variables`, `${` is ordinary text.
     pub(super) fn parse(text: &str, has_variables: bool) -> Option<Self> {
         let mut pattern = Self {
             symbols: Vec::new(),
@@ -134,7 +134,7 @@ impl Pattern {
         let Some(symbols) = self.resolve(keys) else {
             return false;
         };
-        // Most patterns are literal, or end in their only wildcard, or differ from the ARN before one.
+        // Fast path: most patterns are literal, end in their only wildcard, or differ from the ARN before any wildcard.
         let same = symbols.iter().zip(arn.bytes());
         let same = same.take_while(|(symbol, byte)| **symbol == Symbol::from(*byte));
         let same = same.count();
@@ -151,7 +151,7 @@ impl Pattern {
     }
 }
 
-/// Backtracks only to the last `*`, so it takes at most the product of both lengths.
+/// Matches `text` against wildcards. It backtracks only to the last `*`, so its time is at most the product of both lengths.
 fn glob(pattern: &[Symbol], text: &str) -> bool {
     let after_char = |at: usize| at + text[at..].chars().next().map_or(1, char::len_utf8);
     let (mut symbol, mut at, mut retry) = (0, 0, None);

@@ -1,4 +1,4 @@
-//! The evaluator against an independent one, and the documents that are refused.
+//! Compares the policy evaluator with an independent implementation, and tests which documents are rejected.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;

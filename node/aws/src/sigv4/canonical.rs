@@ -1,5 +1,5 @@
-//! The canonical form of a request: the one text that both sides hash, whatever a client, a proxy or a library did to
-//! spacing, order and escapes on the way. It is written piece by piece into a sink, so that verifying builds no string.
+//! Builds the canonical request, which is the text that both client and server hash. It normalizes the spacing, order and
+//! escaping that clients and proxies may change. The text is written to a sink in pieces, so verification builds no string.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,7 @@ const RESERVED_IN_PATH: &AsciiSet = &RESERVED.remove(b'/');
 #[derive(Debug, Clone, Copy)]
 pub struct Head<'a> {
     pub(crate) method: &'a str,
-    /// Still escaped as the client escaped it.
+    /// The path, still percent-encoded as the client sent it.
     pub(crate) path: &'a str,
     pub(crate) query: &'a str,
     /// HTTP/2's `:authority`, or that of an absolute request line.
@@ -39,7 +39,7 @@ impl<'a> Head<'a> {
         }
     }
 
-    /// Whether the request has the header in the sense of a signature: HTTP/2 carries the host outside of the headers.
+    /// Whether the request has this header. For signatures, HTTP/2's `:authority` counts as the `Host` header.
     pub(super) fn has(&self, name: &str) -> bool {
         self.headers.contains_key(name) || (name == HOST && self.authority.is_some())
     }
@@ -114,8 +114,8 @@ pub fn canonical_path(path: &str) -> Cow<'_, str> {
     Cow::Owned(format!("/{}{end}", segments.join("/")))
 }
 
-/// Pairs sorted by encoded name, then by encoded value; a pair without `=` has an empty value. A plus is a plus: in a
-/// signature a space is always `%20`.
+/// Writes the canonical query: pairs sorted by encoded name, then by encoded value. A pair without `=` has an empty value. A plus
+/// sign is not a space, because a signature always encodes a space as `%20`.
 fn put_query(query: &str, put: &mut impl FnMut(&[u8])) {
     let recoded = |part: &str| -> String {
         let decoded: Cow<'_, [u8]> = percent_decode(part.as_bytes()).into();
@@ -138,7 +138,7 @@ fn put_query(query: &str, put: &mut impl FnMut(&[u8])) {
     }
 }
 
-/// A header's value without spaces at the ends and with one where there were several.
+/// Writes a header's value trimmed, with each run of spaces collapsed to one space.
 fn put_trimmed(value: &[u8], put: &mut impl FnMut(&[u8])) {
     let words = value
         .split(|byte| *byte == b' ')

@@ -1,4 +1,4 @@
-//! What a request says about its own signature, parsed and found well-formed; nothing in it is believed yet.
+//! Parses the signature headers of a request. The result is well-formed, but not verified yet.
 
 use std::str::{self, FromStr};
 
@@ -19,7 +19,7 @@ pub(super) const DATE: HeaderName = HeaderName::from_static("x-amz-date");
 pub(super) const BODY_HASH: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 pub(super) const SECURITY_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
 
-/// The signature as claimed.
+/// A request's signature and credential scope, before verification.
 #[derive(Debug)]
 pub(super) struct Claim<'a> {
     pub(super) key_id: &'a str,
@@ -97,8 +97,8 @@ impl<'a> Claim<'a> {
         self.signed.split(';')
     }
 
-    /// Everything that may change a call's meaning is signed: the host, the content type, our own `x-quorate-*` headers and every
-    /// `x-amz-*` header, of which `X-Amz-Target` names the operation. And every header that is said to be signed is there.
+    /// Checks that every header that can change a call's meaning is signed: the host, the content type, `x-quorate-*`, and
+    /// `x-amz-*`, which includes the operation in `X-Amz-Target`. Also checks that every signed header is present.
     pub(super) fn check_signed(&self, head: &Head<'_>) -> Result<(), Exception> {
         if let Some(absent) = self.signed().find(|name| !head.has(name)) {
             return Err(invalid(format!(
@@ -132,7 +132,7 @@ impl<'a> Claim<'a> {
     }
 }
 
-/// The three fields of the header, each exactly once and nothing else.
+/// The three fields of the `Authorization` header. Each must occur exactly once, and no others are allowed.
 struct Fields<'a> {
     credential: &'a str,
     signed: &'a str,
@@ -177,7 +177,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The one value of a header that decides something. Two of them are how a front and a back are made to disagree.
+/// The value of a header that must occur at most once. A duplicate is rejected, because a proxy and the server could each use a
+/// different value.
 pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Exception> {
     let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else {
@@ -221,7 +222,7 @@ fn check_order(signed: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-/// `YYYYMMDDTHHMMSSZ` and no other form of it.
+/// Parses a timestamp in exactly the form `YYYYMMDDTHHMMSSZ`.
 fn parse_stamp(stamp: &str) -> Option<Timestamp> {
     let bytes: &[u8; 16] = stamp.as_bytes().try_into().ok()?;
     if bytes[8] != b'T' || bytes[15] != b'Z' {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use quorate_resources::Millis;
 use serde::{Deserialize, Serialize};
 
-/// A key pair that may call. Its secret is never printed.
+/// An access key. Its `Debug` output omits the secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessKey {
-    /// The public half.
+    /// The access key id.
     pub id: String,
-    /// The secret half.
+    /// The secret access key.
     pub secret: String,
 }
 
@@ -24,7 +24,7 @@ impl fmt::Debug for AccessKey {
 }
 
 impl fmt::Display for AccessKey {
-    /// With the secret: for handing the configuration on to a child process, never for a log.
+    /// Includes the secret. Use it to pass the settings to a child process, and never for a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.id, self.secret)
     }
@@ -37,7 +37,7 @@ impl FromStr for AccessKey {
         let pair = text
             .split_once(':')
             .filter(|(id, secret)| !id.is_empty() && !secret.is_empty());
-        let (id, secret) = pair.ok_or("an access key is ID:SECRET")?;
+        let (id, secret) = pair.ok_or("an access key must have the form ID:SECRET")?;
         Ok(Self {
             id: id.into(),
             secret: secret.into(),
@@ -45,18 +45,18 @@ impl FromStr for AccessKey {
     }
 }
 
-/// The verified identity behind a call. Only a listener that checked a signature makes one from outside data.
+/// The verified identity of a caller. Only a listener that has checked a signature may build it from external data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
-    /// Who it is, as IAM would name it: `arn:aws:iam::ACCOUNT:user/NAME`.
+    /// The caller's ARN, such as `arn:aws:iam::ACCOUNT:user/NAME`.
     pub arn: String,
     /// The twelve digits of the account.
     pub account: String,
-    /// The access key that signed, or by which the session was begun that did; not a secret.
+    /// The id of the access key that signed the call. For a session, it is the key that started the session. It is not secret.
     pub access_key_id: String,
     /// The unique id that `GetCallerIdentity` returns beside the ARN.
     pub user_id: String,
-    /// What else authorization needs.
+    /// Further facts that authorization needs.
     pub context: CallContext,
 }
 
@@ -68,14 +68,14 @@ pub struct CallContext {
     pub is_static: bool,
     /// The client's address.
     pub source_ip: Option<IpAddr>,
-    /// It came over TLS.
+    /// Whether the call came over TLS.
     pub is_tls: bool,
-    /// Empty unless temporary credentials signed it.
+    /// The session's permissions. Empty unless temporary credentials signed the call.
     pub session: SessionScope,
 }
 
 impl CallContext {
-    /// Of a call that a node makes itself.
+    /// The context of a call that a node makes itself.
     #[must_use]
     pub fn internal() -> Self {
         Self {
@@ -85,39 +85,39 @@ impl CallContext {
     }
 }
 
-/// The rights of a session. Without a role and policies, they are those of the key that began it.
+/// The permissions of a session. Without a role and policies, a session has the permissions of the key that started it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SessionScope {
     /// The unique id of its role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_id: Option<String>,
-    /// An inline policy that narrows it.
+    /// An inline policy that restricts the session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Managed policies that narrow it.
+    /// Managed policies that restrict the session.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub policy_arns: Vec<String>,
-    /// When it began. Tokens of earlier releases do not say.
+    /// When the session started. Tokens of earlier releases lack this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issued_at: Option<Millis>,
-    /// The condition keys that its identity provider gives it.
+    /// The condition keys from the session's identity provider.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub provider_keys: Vec<(String, String)>,
 }
 
 impl SessionScope {
-    /// Whether policies narrow it.
+    /// Whether any policy restricts the session.
     #[must_use]
     pub fn has_policies(&self) -> bool {
         self.policy.is_some() || !self.policy_arns.is_empty()
     }
 }
 
-/// In place of a key, the session of a task role is begun by this and the task's id. No key id has a slash.
+/// A task role's session has this prefix and the task's id in `begun_by`. It cannot be confused with a key id, which has no slash.
 pub const TASK_PREFIX: &str = "task/";
 
-/// The same for a session from AssumeRoleWithWebIdentity, with the id of its provider.
+/// A session from `AssumeRoleWithWebIdentity` has this prefix and its provider's id in `begun_by`.
 pub const PROVIDER_PREFIX: &str = "oidc/";
 
 /// Whether an access key began a session, and not a task or a provider.
@@ -126,18 +126,18 @@ pub fn is_access_key(begun_by: &str) -> bool {
     !begun_by.starts_with(TASK_PREFIX) && !begun_by.starts_with(PROVIDER_PREFIX)
 }
 
-/// An access key that may sign, and whose it is.
+/// A valid access key, with its owner.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KnownKey {
-    /// Its secret half.
+    /// The secret access key.
     pub secret: String,
-    /// Itself, or the key by which the session was begun whose key it is.
+    /// For a long-term key, its own id. For temporary credentials, the id of the key that started the session.
     pub begun_by: String,
-    /// Who signs with it, as IAM or STS would name it.
+    /// The owner's IAM or STS ARN.
     pub arn: String,
     /// The unique id that `GetCallerIdentity` returns beside the ARN.
     pub user_id: String,
-    /// Temporary credentials are good before this.
+    /// When temporary credentials expire.
     pub expires_at: Option<Millis>,
     /// The rights of temporary credentials.
     pub session: SessionScope,
@@ -149,7 +149,7 @@ impl fmt::Debug for KnownKey {
     }
 }
 
-/// Finds an access key that may sign and does not stand in the settings, by its id and by the session token that came with it.
+/// Looks up a valid access key by its id and the optional session token. Keys from the node's settings are not looked up this way.
 pub type KeyFinder = Arc<dyn Fn(&str, Option<&str>) -> Option<KnownKey> + Send + Sync>;
 
 impl Serialize for AccessKey {

@@ -1,7 +1,7 @@
-//! The access keys that may sign, of the settings and of the deployment, and the signing keys derived from them.
+//! Looks up access keys, in the node's settings and in the cluster's state, and derives signing keys from them.
 //!
-//! Deriving takes four HMACs and gives the same key all day, so the derived key is kept, ready to use, per access key,
-//! day, region and service. A key that nobody has costs the same work as one that exists.
+//! Deriving takes four HMACs and gives the same key all day, so derived keys are cached per access key, day, region and service.
+//! An unknown key costs the same work as a known key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,17 +23,17 @@ const DERIVED_KEPT: usize = 4;
 pub(super) struct KeyRing {
     region: String,
     account: String,
-    /// Of the settings.
+    /// The keys from the node's settings.
     known: HashMap<String, Arc<Signer>>,
     finder: KeyFinder,
-    /// Of those that were found: as many as the deployment has, at most.
+    /// Caches the keys that `finder` returned. It holds at most as many keys as the deployment has.
     found: RwLock<HashMap<String, Arc<Signer>>>,
-    /// Signs for keys that nobody has; its signatures are thrown away.
-    stranger: Arc<Signer>,
+    /// A dummy signer for unknown keys. Its signatures are discarded.
+    dummy: Arc<Signer>,
 }
 
 impl KeyRing {
-    /// A key of the settings is a user of the same name.
+    /// Each of the settings' `keys` belongs to a user whose name is the key's id.
     pub(super) fn new(
         region: String,
         account: String,
@@ -54,18 +54,18 @@ impl KeyRing {
             .iter()
             .map(|key| (key.id.clone(), signer(&key.id, &key.secret)))
             .collect();
-        let stranger = signer("", "nobody");
+        let dummy = signer("", "nobody");
         Self {
             region,
             account,
             known,
             finder,
             found: RwLock::default(),
-            stranger,
+            dummy,
         }
     }
 
-    /// Whoever has the key now. What was found before is used again as long as the secret is the same.
+    /// The signer of a currently valid key. A cached signer is reused as long as the key's secret is unchanged.
     fn signer(&self, key_id: &str, token: Option<&str>) -> Option<Arc<Signer>> {
         if let Some(known) = self.known.get(key_id) {
             return token.is_none().then(|| Arc::clone(known));
@@ -98,7 +98,7 @@ impl KeyRing {
             expires_at: key.expires_at,
             ..Signer::new(key.secret, principal)
         });
-        // Anybody can have as many sessions as he likes: they are not kept.
+        // Sessions are not cached, because a caller can create any number of them.
         if token.is_none() {
             let mut found = self.found.write();
             found.insert(key_id.to_owned(), Arc::clone(&signer));
@@ -106,17 +106,18 @@ impl KeyRing {
         Some(signer)
     }
 
-    /// Whether somebody has the key now. A session ends with the key that it was begun by; the finder checks those of tasks and providers.
+    /// Whether the key that started a session is still valid, because a session ends with that key. `finder` checks the sessions
+    /// of tasks and providers.
     fn is_good(&self, key_id: &str) -> bool {
         !is_access_key(key_id)
             || self.known.contains_key(key_id)
             || (self.finder)(key_id, None).is_some()
     }
 
-    /// Whoever has this key with this secret.
+    /// The key's principal, if `secret` is the key's secret.
     pub(super) fn owner(&self, key_id: &str, secret: &str) -> Option<Principal> {
         let known = self.signer(key_id, None);
-        let expected = Sha256::digest(&known.as_ref().unwrap_or(&self.stranger).secret);
+        let expected = Sha256::digest(&known.as_ref().unwrap_or(&self.dummy).secret);
         let is_equal = bool::from(expected.as_slice().ct_eq(Sha256::digest(secret).as_slice()));
         known
             .filter(|_| is_equal)
@@ -136,7 +137,7 @@ impl KeyRing {
         &self.region
     }
 
-    /// The signature that the key would give, and its principal if somebody has the key, with the time at which it stops being good.
+    /// Computes the expected signature. If the key is known, also returns its principal and its expiry time.
     pub(super) fn sign(
         &self,
         (key_id, token): (&str, Option<&str>),
@@ -147,7 +148,7 @@ impl KeyRing {
         let known = self.signer(key_id, token);
         let mut mac = known
             .as_ref()
-            .unwrap_or(&self.stranger)
+            .unwrap_or(&self.dummy)
             .derived(day, region, service);
         for piece in string_to_sign {
             mac.update(piece);
@@ -163,7 +164,7 @@ struct Signer {
     secret: String,
     principal: Principal,
     expires_at: Option<Millis>,
-    /// The newest last.
+    /// The cached signing keys, oldest first.
     derived: RwLock<Vec<Derived>>,
 }
 

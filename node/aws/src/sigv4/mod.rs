@@ -1,13 +1,15 @@
-//! AWS Signature Version 4, verified: who sent this request, and is it the request they signed.
+//! Verifies AWS Signature Version 4, which proves who sent a request and that it was not altered.
 //!
-//! The order of the checks gives nothing away. What only depends on the request itself (form, scope, time, coverage, body)
-//! is refused first with a helpful text; then the signature is computed with the key or, if nobody has that key, with a
-//! stranger's, and compared in constant time; only then are unknown key and wrong signature told apart, in AWS's words.
+//! The checks are ordered so that they leak nothing:
 //!
-//! Seen signatures are not remembered. Two equal calls signed within one second have the same signature, and HTTP libraries
-//! send a signed request again when a kept connection turns out dead; refusing those would break honest clients. And a
-//! memory per node would not stop a replay at the next node. What limits a replay is the time window, TLS, and that the
-//! operations it could repeat are idempotent or carry a client token.
+//! 1. Problems in the request itself (format, scope, time, signed headers, body) are rejected with a helpful message.
+//! 2. The signature is computed, with a dummy key if the access key is unknown, and compared in constant time.
+//! 3. Only then is an unknown key distinguished from a wrong signature, with AWS's messages.
+//!
+//! There is no replay cache, because it would break honest clients. Two equal calls in the same second have the same signature,
+//! and HTTP libraries resend a signed request when a pooled connection turns out to be dead. A cache on each node would also not
+//! stop a replay at another node. Replays are limited by the time window, by TLS, and because operations are idempotent or carry
+//! a client token.
 
 mod canonical;
 mod claim;
@@ -39,7 +41,7 @@ const WINDOW: SignedDuration = SignedDuration::from_mins(5);
 const MISMATCH: &str = "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
                         Access Key and signing method. Consult the service documentation for details.";
 
-/// A request that was signed by whom it says, for the service it says.
+/// The result of a successful verification.
 #[derive(Debug)]
 pub struct Verified {
     /// Who signed it.
@@ -126,12 +128,12 @@ impl Verifier {
         }
     }
 
-    /// Who has this long-term access key now. It proves nothing: the caller has to know by other means that the key may be used.
+    /// The current owner of a long-term access key. This authenticates nobody: the caller must know by other means that the key may be used.
     pub fn holder(&self, key_id: &str) -> Option<Principal> {
         self.keys.holder(key_id)
     }
 
-    /// Verifies a long-term access key that a client sent as it is, in place of a signature.
+    /// Verifies a long-term access key whose secret the client sent instead of a signature.
     pub fn verify_secret(
         &self,
         key_id: &str,
@@ -167,7 +169,7 @@ fn check_scope(
             claim.stamp
         )));
     }
-    // Terraform signs for the region of Route 53's global endpoint, whatever its own.
+    // Terraform signs Route 53 calls for us-east-1, the region of the global endpoint, regardless of its configured region.
     if claim.region != region && (claim.service, claim.region) != ("route53", "us-east-1") {
         return Err(invalid(format!(
             "Credential should be scoped to a valid region: this endpoint serves '{region}'."
@@ -182,7 +184,7 @@ fn check_scope(
     })
 }
 
-/// The texts are the ones that SDKs recognise as a clock that is off; they then take our time from the `Date` header.
+/// Checks the signature's time. SDKs recognise these messages as clock skew, and then correct their time from our `Date` header.
 fn check_time(claim: &Claim<'_>, now: Timestamp) -> Result<(), Exception> {
     let stamp = |time: Timestamp| time.strftime("%Y%m%dT%H%M%SZ").to_string();
     let (sent, minutes) = (claim.stamp, WINDOW.as_mins());
@@ -206,8 +208,8 @@ fn check_time(claim: &Claim<'_>, now: Timestamp) -> Result<(), Exception> {
     Ok(())
 }
 
-/// The hash of the body that was received, in hex. A client that states a hash must state this one; a body that is not
-/// signed (`UNSIGNED-PAYLOAD`) or signed in chunks (`STREAMING-...`) has no place in this API.
+/// Returns the hash of the received body, in hex. If the client states a hash, it must match. Unsigned bodies
+/// (`UNSIGNED-PAYLOAD`) and bodies signed in chunks (`STREAMING-...`) are rejected.
 fn check_body(head: &Head<'_>, body: &[u8]) -> Result<String, Exception> {
     let hash = hex::encode(Sha256::digest(body));
     match single(head.headers, &BODY_HASH)? {

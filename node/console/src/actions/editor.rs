@@ -36,7 +36,7 @@ pub(crate) fn any_revision(family: &str) -> ApiCall {
 #[derive(Debug)]
 struct Problem {
     message: String,
-    /// Counted from 1.
+    /// The line of the error, starting at 1.
     line: Option<usize>,
 }
 
@@ -94,7 +94,9 @@ async fn validate(cx: &Context, typed: &str) -> std::result::Result<Value, Probl
         message,
     };
     if !parsed.is_object() {
-        return Err(located("A task definition is a JSON object.".to_owned()));
+        return Err(located(
+            "A task definition must be a JSON object.".to_owned(),
+        ));
     }
     let definition = definitions::source(&parsed);
     let verdict: admin::Validation = match cx
@@ -115,8 +117,8 @@ async fn validate(cx: &Context, typed: &str) -> std::result::Result<Value, Probl
     })
 }
 
-/// The line of the member that `message` names. AWS's messages have no fixed form, so a path such as `a[1].b` is followed, and
-/// otherwise the first word that is a member's name or a value counts.
+/// Finds the line that an error message refers to. AWS's messages have no fixed form, so this first looks for a path such as
+/// `a[1].b`. Otherwise it uses the first word that occurs in the JSON as a key or a value.
 fn locate(typed: &str, message: &str) -> Option<usize> {
     let words = || {
         message

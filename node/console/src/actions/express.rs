@@ -1,4 +1,4 @@
-//! From an image to a URL: creates an Express service.
+//! The "Launch an image" form. It creates an ECS Express service, which runs an image behind a URL.
 
 use maud::{Markup, html};
 use quorate_resources::elbv2::URL_TAG;
@@ -70,13 +70,13 @@ impl<'a> LaunchInput<'a> {
 
     fn fields(&self) -> Markup {
         html! {
-            (text_field("Image", "image", self.image, true, "One that the instances can pull, such as nginx:1.27."))
-            (text_field("Port in the container", "container-port", self.container_port, true, "Where it serves HTTP. It is also in $PORT."))
-            (text_field("Name", "name", self.name, false, "By default the image's."))
+            (text_field("Image", "image", self.image, true, "An image that the instances can pull, such as nginx:1.27."))
+            (text_field("Port in the container", "container-port", self.container_port, true, "The port on which the container serves HTTP. The container gets it as $PORT."))
+            (text_field("Name", "name", self.name, false, "Defaults to the name of the image."))
             label { span { "Variables" } textarea name="env" rows="3" spellcheck="false" placeholder="NAME=VALUE" { (self.variables) } }
-            (text_field("Data directory", "volume", self.volume, false, "It is kept in a volume; all else is lost with a task. Name each VOLUME of the image, with commas between them."))
+            (text_field("Data directory", "volume", self.volume, false, "This directory is kept in a volume. All other files are lost when a task stops. List each VOLUME of the image, separated by commas."))
             details open[!self.host.is_empty() || !self.tls.is_empty()] { summary { "Address and number of tasks" } div.fields {
-                (text_field("Host name", "host", self.host, false, "By default one below the load balancer's."))
+                (text_field("Host name", "host", self.host, false, "Defaults to a subdomain of the load balancer."))
                 label { span { "Scheme" } select name="tls" { option value="" { "http" } option value="on" selected[!self.tls.is_empty()] { "https" } } }
                 (text_field("Port in the URL", "port", self.url_port, false, "By default 80 or 443."))
                 (number_field("Tasks", self.count, 1))
@@ -162,15 +162,15 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
     let problem = problem
         .or(port
             .is_none()
-            .then_some("The port is a number up to 65535."))
+            .then_some("The port must be a number up to 65535."))
         .or(pairs
             .is_none()
-            .then_some("Each variable is a line NAME=VALUE."));
+            .then_some("Write each variable on its own line, as NAME=VALUE."));
     let paths = trimmed(input.volume.split(','));
     let problem = problem.or(paths
         .iter()
         .any(|it| !it.starts_with('/'))
-        .then_some("The data directory starts with /."));
+        .then_some("The data directory must be an absolute path, such as /data."));
     let fields = input.fields();
     let command = input.command(cx, tasks, &paths, &lines);
     let definition = input.task_definition(cx, port, pairs.unwrap_or_default(), &paths, is_dev);

@@ -1,4 +1,5 @@
-//! What all actions share: the fields, the check of rights, the equivalent command, and errors beside what the user typed.
+//! The form that all actions use. It checks permissions, and shows the fields, the equivalent CLI command, and any error beside
+//! the user's input.
 
 use maud::{Markup, html};
 
@@ -66,7 +67,7 @@ impl Form {
         }
     }
 
-    /// For an action of one call, after which the browser goes back.
+    /// Runs a form that makes a single call, and then redirects to the `back` page.
     pub(super) async fn send(self, cx: &Context, call: ApiCall, done: &str) -> Result<Outcome> {
         let (next, needs) = (self.back.clone().with("done", done), [call.clone()]);
         self.run(cx, &needs, async {
@@ -75,7 +76,8 @@ impl Form {
         .await
     }
 
-    /// Shows the form to a user who may make the calls in `needs`, or awaits `submit`, whose calls the API authorizes.
+    /// Shows the form if the user may make the calls in `needs`. If the form was submitted, awaits `submit` instead, whose calls
+    /// the API authorizes.
     pub(super) async fn run(
         self,
         cx: &Context,
@@ -84,7 +86,7 @@ impl Form {
     ) -> Result<Outcome> {
         if cx.at.is_some() {
             return Err(ApiError::invalid(
-                "The past cannot be changed. Go back to now.",
+                "The past cannot be changed. Choose “Back to now” to make changes.",
             ));
         }
         if cx.request.form.is_none() {
@@ -110,7 +112,7 @@ impl Form {
             input type="hidden" name="csrf" value=(cx.request.csrf);
             div.fields { (self.fields) }
             div #problem role="alert" { @if let Some(problem) = &self.problem { (notice(Tone::Bad, problem)) } }
-            div { p.hint { "The same on the command line" } div #command { (command(&self.command)) } }
+            div { p.hint { "Equivalent command" } div #command { (command(&self.command)) } }
             div.actions { button.(if self.is_destructive { "danger" } else { "primary" }) { (self.verb) } a.button href=(self.back) { "Cancel" } }
         } };
         let mut page = Page::new(self.section, self.title, body).without_updates();
@@ -119,7 +121,7 @@ impl Form {
     }
 }
 
-/// The script also posts a form while the user types, to update its command and its problem.
+/// Whether the user submitted the form. The page's script also posts previews while the user types, to update the command and the error.
 pub(super) fn is_submitted(cx: &Context) -> bool {
     cx.request
         .form
@@ -135,7 +137,7 @@ pub(super) fn value<'a>(cx: &'a Context, name: &str, default: &'a str) -> &'a st
         .map_or(default, |form| form.get(name).trim())
 }
 
-/// The number in a field, and why there is none.
+/// Parses a count. Invalid input gives 0 and an error message.
 pub(super) fn count(text: &str) -> (u32, Option<&'static str>) {
     text.parse().map_or(
         (0, Some("The number must be a whole number, 0 or more.")),
@@ -170,7 +172,7 @@ pub(super) fn select_field(
     html! { label { span { (label) } select name=(name) required { @for option in options { option selected[option.as_ref() == value] { (option.as_ref()) } } } } }
 }
 
-/// Carries what the form was shown for, so that the POST acts on that and not on what is current by then.
+/// A hidden field. It records what the form was shown for, so that the POST acts on the same resource even if the state has changed.
 pub(super) fn hidden_field(name: &str, value: &str) -> Markup {
     html! { input type="hidden" name=(name) value=(value); }
 }

@@ -33,7 +33,10 @@ pub(super) async fn drain(cx: &Context, id: &str) -> Result<Outcome> {
     } else {
         match cx.send_if_allowed(forecast).await {
             Ok(forecast) => plan(cx, &forecast),
-            Err(error) => notice(Tone::Warn, format!("There is no plan: {}", error.message)),
+            Err(error) => notice(
+                Tone::Warn,
+                format!("The drain cannot be previewed: {}", error.message),
+            ),
         }
     };
     let form = Form::new(
@@ -44,7 +47,7 @@ pub(super) async fn drain(cx: &Context, id: &str) -> Result<Outcome> {
     )
     .destructive()
     .before(shown);
-    let form = form.fields(html! { p { "The instance takes no more tasks, and those of services move to other instances." } });
+    let form = form.fields(html! { p { "The instance will get no new tasks. Tasks that belong to services will move to other instances." } });
     form.command(shell(
         &cx.cluster,
         &["quorate", "instance", "drain", id],
@@ -77,7 +80,7 @@ fn plan(cx: &Context, plan: &admin::Plan) -> Markup {
         @for one in shortfalls.iter().take(SHORTFALLS_SHOWN) { (notice(Tone::Bad, html! {
             strong { (counted(one.missing_count as f64, "task")) " of " (one.service_name) " would not fit. " } @if let Some(message) = one.messages.first() { (message) }
         })) }
-        @if shortfalls.len() > SHORTFALLS_SHOWN { p.hint { "The same holds for " (counted((shortfalls.len() - SHORTFALLS_SHOWN) as f64, "other service")) "." } }
+        @if shortfalls.len() > SHORTFALLS_SHOWN { p.hint { "Tasks would also not fit for " (counted((shortfalls.len() - SHORTFALLS_SHOWN) as f64, "other service")) "." } }
         (List::new(cx, "Plan", moves).show("No task would move."))
         @if !staying.is_empty() { (List::new(cx, "Tasks that would stay", stays).prefix("staying.").show("")) }
     }

@@ -48,7 +48,7 @@ pub(super) struct Launch {
 }
 
 impl Launch {
-    /// `None` if there is no definition to choose.
+    /// Reads the shared fields. Returns `None` if no task definition exists.
     pub(super) async fn read(cx: &Context) -> Result<Option<Self>> {
         let names = match cx.param("definition") {
             "" => definitions::family_names(cx).await?,
@@ -108,7 +108,7 @@ impl Launch {
         call
     }
 
-    /// `quorate` has no flags for the network, so a launch with one is shown as the aws CLI's.
+    /// The equivalent command. With a network configuration it is an `aws` command, because `quorate` has no flags for that.
     fn command(&self, cx: &Context, own: &[&str], aws: &[&str]) -> String {
         match &self.network {
             Value::Null => shell(&cx.cluster, own, &[]),

@@ -23,14 +23,15 @@ pub(super) async fn run(cx: &Context) -> Result<Outcome> {
         cx.url(&["schedules", "runs"])
             .with("source", cx.param("source")),
     );
-    let form = Form::new("schedules", format!("Run {name}"), "Run now", back)
-        .fields(html! { p { "This adds a run, and leaves the next occurrence as it is." } });
+    let form = Form::new("schedules", format!("Run {name}"), "Run now", back).fields(
+        html! { p { "This starts an extra run now. The next scheduled run does not change." } },
+    );
     form.command(shell("", &["quorate", "schedule", "run", &name], &[]))
         .send(cx, run_call(cx), "run")
         .await
 }
 
-/// `verb` is `pause` or `resume`.
+/// Builds the call that pauses or resumes a schedule or rule. `verb` is `pause` or `resume`.
 pub(crate) async fn switch_call(cx: &Context, verb: &str) -> Result<ApiCall> {
     let (of_rule, state) = if verb == "pause" {
         ("DisableRule", "DISABLED")
@@ -57,10 +58,13 @@ pub(super) async fn switch(cx: &Context, verb: &str) -> Result<Outcome> {
     let (label, text) = if verb == "pause" {
         (
             "Pause",
-            "No run starts until it is resumed. A task that runs goes on.",
+            "No run starts until you resume the schedule. Running tasks continue.",
         )
     } else {
-        ("Resume", "It runs again at its next time.")
+        (
+            "Resume",
+            "The schedule will run again at its next scheduled time.",
+        )
     };
     let (name, back) = (
         name(&describe(cx).await?),
@@ -107,10 +111,10 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     .map(|(name, default)| value(cx, name, default));
     let fields = html! {
         (text_field("Name", "name", name, true, "Letters, digits, - _ and ."))
-        (text_field("When", "cron", cron, true, "Minute, hour, day of month, month, day of week and year. One of the two days is ?. Every 15 minutes: 0/15 * * * ? *"))
+        (text_field("When", "cron", cron, true, "Minute, hour, day of month, month, day of week and year. Use ? for either the day of month or the day of week. Every 15 minutes: 0/15 * * * ? *"))
         (text_field("Time zone", "zone", zone, true, "Such as Europe/Berlin."))
         (launch.fields)
-        (text_field("Role", "role", role, true, "It starts the task. The default is created if needed, and may start any task."))
+        (text_field("Role", "role", role, true, "The IAM role that starts the task. The default role is created if needed, and may start any task."))
     };
     let network = &launch.network["awsvpcConfiguration"];
     let submit = async {

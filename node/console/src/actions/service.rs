@@ -54,8 +54,8 @@ fn form(cx: &Context, name: &str, verb: &'static str) -> Form {
     )
 }
 
-/// The definition that a rollback returns to: that of the last successful deployment before the newest one. Once the newest has ended, those
-/// with the service's `current` definition are skipped, because deploying it again would change nothing.
+/// The task definition to roll back to, from the last successful deployment before the newest deployment. If the newest
+/// deployment has ended, deployments of the `current` definition are skipped, because deploying it again would change nothing.
 async fn previous(
     cx: &Context,
     history: &[ecs::ServiceDeploymentBrief],
@@ -200,7 +200,7 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     form.run(cx, &needs, submit).await
 }
 
-/// Stops a deployment in progress. After one has ended, it deploys the [`previous`] definition.
+/// Rolls back by stopping the deployment in progress. If no deployment is in progress, deploys the [`previous`] definition.
 pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
     let history = deployments::history(cx, name).await?;
     let current = describe(cx, name).await?.task_definition;

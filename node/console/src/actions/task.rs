@@ -24,7 +24,7 @@ pub(super) async fn stop(cx: &Context, id: &str) -> Result<Outcome> {
     let is_replaced = describe(cx, id).await?.group.starts_with("service:");
     let reason = value(cx, "reason", "");
     let fields = html! {
-        p { "Task " code { (id) } " gets SIGTERM, and SIGKILL after its stop timeout." @if is_replaced { " Its service starts another." } }
+        p { "Task " code { (id) } " gets SIGTERM, and SIGKILL after its stop timeout." @if is_replaced { " Its service will start a replacement." } }
         (text_field("Reason", "reason", reason, false, "Optional. The stopped task shows it."))
     };
     let form = Form::new(
@@ -77,7 +77,7 @@ pub(super) async fn open_shell(cx: &Context, id: &str) -> Result<Outcome> {
     let problem = (!task.enable_execute_command).then_some("The task was started without enableExecuteCommand. Update its service with --enable-execute-command --force-new-deployment.");
     let fields = html! {
         (super::form::select_field("Container", "container", container, &names))
-        (text_field("Command", "command", command, true, "The audit log records who opens it."))
+        (text_field("Command", "command", command, true, "The audit log records who opens the shell."))
     };
     let submit = async {
         let session = cx

@@ -8,7 +8,7 @@ use crate::api::{Result, call, quorate};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{begin, section};
+use crate::ui::widgets::{empty_state, section};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (keys, users, roles) = futures::join!(
@@ -25,15 +25,15 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
             |page: iam::ListRolesResponse| page.roles
         ),
     );
-    let no_keys = begin(
-        "Keys in the settings of nodes are not listed. Create one for each person:",
+    let no_keys = empty_state(
+        "Keys in the settings of nodes are not listed. Create a key for each person:",
         "quorate key create alice",
     );
-    let no_users = begin(
+    let no_users = empty_state(
         "A user has policies that limit what its keys may do:",
         "quorate key create viewer --read-only",
     );
-    let no_roles = begin(
+    let no_roles = empty_state(
         "Roles give tasks their rights:",
         "aws iam create-role --role-name web --assume-role-policy-document file://trust.json",
     );

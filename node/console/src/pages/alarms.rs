@@ -13,7 +13,7 @@ use crate::ui::chart::{Window, with_threshold};
 use crate::ui::format::duration;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{Tone, badge, begin, card, facts, moment, notice, section};
+use crate::ui::widgets::{Tone, badge, card, empty_state, facts, moment, notice, section};
 
 const PERIODS_SHOWN: i64 = 60;
 
@@ -63,8 +63,8 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         .with("Since", Kind::Time, |it| it.state_updated_timestamp)
         .with("Fires when", Kind::Prose, |it| condition(it))
         .link(|it| link(cx, &it.alarm_name));
-    let empty = begin(
-        "An alarm watches a metric. To hear of failing services without one:",
+    let empty = empty_state(
+        "An alarm watches a metric. To be notified of failing services without creating an alarm:",
         "quorate alerts add URL",
     );
     Ok(Page::new(
@@ -158,7 +158,7 @@ pub(crate) async fn detail(cx: &Context) -> Result<Page> {
                 .with("When", Kind::Time, |it| it.timestamp)
                 .with("Change", Kind::Prose, |it| &it.history_summary),
         )
-        .show("It has not changed.")
+        .show("The alarm has not changed.")
     });
     let summary = notice(
         Tone::of(&alarm.state_value),

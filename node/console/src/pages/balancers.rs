@@ -10,7 +10,7 @@ use crate::api::{ApiCall, Result, call};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{badge, begin, card, facts, moment, section};
+use crate::ui::widgets::{badge, card, empty_state, facts, moment, section};
 
 pub(super) fn elb(operation: &'static str, input: Value) -> ApiCall {
     call("elasticloadbalancing", operation, input)
@@ -31,7 +31,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         .with("DNS name", Kind::Code, |it| &it.dns_name)
         .with("Created", Kind::Time, |it| it.created_time)
         .link(|it| cx.link(&["balancers", &it.load_balancer_name]));
-    let empty = begin(
+    let empty = empty_state(
         "A load balancer spreads requests over a service's tasks. Put a service behind one:",
         "quorate service expose web",
     );
@@ -108,7 +108,7 @@ async fn rules(cx: &Context, of_balancer: Value) -> Result<Markup> {
         .with("Then", Kind::Prose, |(_, rule)| action(rule));
     Ok(List::new(cx, "Rules", columns)
         .prefix("rules.")
-        .show("It has no listener."))
+        .show("The load balancer has no listener."))
 }
 
 /// The targets of the groups with these ARNs, the unhealthy first.

@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::ui::format::mebibytes;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{Tone, badge, begin, card, facts, notice, primary_button, section};
+use crate::ui::widgets::{Tone, badge, card, empty_state, facts, notice, primary_button, section};
 
 pub(super) async fn nodes(cx: &Context) -> Result<admin::NodeList> {
     cx.send_if_allowed(quorate("ListNodes", json!({"withoutDigest": true})))
@@ -48,23 +48,23 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         .with("Directory", Kind::Code, |(_, it)| &it.directory)
         .with("Current as of", Kind::Time, |(_, it)| it.checked_at)
         .with("Error", Kind::Prose, |(_, it)| &it.error);
-    let no_backups = begin(
-        "No node saves backups by itself. Set backup-dir on each, or save one now:",
+    let no_backups = empty_state(
+        "No node saves scheduled backups. Set backup-dir on each node, or save a backup now:",
         "quorate backup save cluster.backup",
     );
-    let no_certificates = begin(
+    let no_certificates = empty_state(
         "HTTPS listeners need a certificate:",
         "aws acm request-certificate --domain-name example.com",
     );
     let body = html! {
         @if health.needs_attention() { (notice(Tone::of(&health.status), &health.detail)) }
-        @if upgrade.as_ref().is_some_and(|it| it.is_under_way) { (notice(Tone::Busy, "An upgrade is under way. quorate upgrade plan shows the next restart.")) }
+        @if upgrade.as_ref().is_some_and(|it| it.is_under_way) { (notice(Tone::Busy, "An upgrade is under way. Run “quorate upgrade plan” to see which node to restart next.")) }
         @if cx.at.is_some() { p.hint { "Nodes and backups are not part of the history, and are shown as they are now." } }
         (List::new(cx, "Nodes", node_columns(all)).sorted("node").show(""))
         (List::new(cx, "Backups", backups).prefix("backups.").show(no_backups))
         (section("Security", security, |security| card("Security", "", security_facts(&security, upgrade.as_ref()))))
         (section("Certificates", certificates, |rows| List::new(cx, "Certificates", certificate_columns(&rows)).prefix("certificates.").sorted("expires").show_read(no_certificates)))
-        (section("Join tokens", tokens, |rows| List::new(cx, "Join tokens", token_columns(&rows)).prefix("tokens.").sorted("-expires").show(begin("A machine joins with a token:", "quorate token create"))))
+        (section("Join tokens", tokens, |rows| List::new(cx, "Join tokens", token_columns(&rows)).prefix("tokens.").sorted("-expires").show(empty_state("A machine joins with a token:", "quorate token create"))))
     };
     let mut page = Page::new("control-plane", "Control plane", body)
         .badge(badge(&health.status))
@@ -115,7 +115,7 @@ fn security_facts(security: &admin::Security, upgrade: Option<&admin::UpgradePla
     let access = if security.is_closed {
         "Only TLS, and only agents with a token"
     } else {
-        "Plain HTTP and agents without a token are accepted. quorate secure ends that."
+        "Plain HTTP and agents without a token are accepted. Run “quorate secure” to refuse both."
     };
     let rotation = if security.certificate_authority.is_rotating {
         "Under way"

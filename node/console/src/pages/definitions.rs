@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List, cut_short};
 use crate::ui::widgets::{
-    badge, begin, button, card, facts, hidden, moment, preformatted, primary_button,
+    badge, button, card, empty_state, facts, hidden, moment, preformatted, primary_button,
 };
 
 /// The response of DescribeTaskDefinition, with tags.
@@ -28,7 +28,7 @@ pub(crate) async fn describe(
     .await
 }
 
-/// What would register the described definition again.
+/// The `RegisterTaskDefinition` input that recreates a described definition.
 pub(crate) fn source(described: &Value) -> Value {
     registrable(described.as_object().cloned().unwrap_or_default()).into()
 }
@@ -44,7 +44,8 @@ pub(crate) async fn family_names(cx: &Context) -> Result<Vec<String>> {
 /// A family or a revision, with its definition once that is read.
 type Row<'a> = (&'a str, ecs::TaskDefinition);
 
-/// The list that `table` makes of the definitions with these names. The API describes one at a time, so only the rows of the page are read.
+/// Renders the definitions in `names` with `table`. The API describes one definition per call, so only the rows on the current
+/// page are read.
 async fn show<'a>(
     cx: &Context,
     names: &[String],
@@ -92,7 +93,7 @@ pub(crate) async fn families(cx: &Context) -> Result<Page> {
         cx.url(&["edit-definition"]),
         "New task definition",
     );
-    let empty = begin(
+    let empty = empty_state(
         "A task definition describes the containers of a task. Write one here, or register a file:",
         "aws ecs register-task-definition --cli-input-json file://web.json",
     );

@@ -1,4 +1,5 @@
-//! How a service, an instance or the control plane is doing. The API decides it for the first two.
+//! The health of a service, an instance or the control plane. The API reports the health of services and instances. The control
+//! plane's health is computed here.
 
 use quorate_presentation::short;
 use quorate_responses::{admin, ecs};
@@ -52,7 +53,7 @@ pub(crate) async fn instance(cx: &Context, instance: &ecs::ContainerInstance) ->
     Health::new(&health.status, health.detail)
 }
 
-/// Empty for a user who may describe the resource but not list it.
+/// Reads a resource's summary. It is empty for a user who may describe the resource but not list it.
 async fn summary<R: Response>(cx: &Context, operation: &'static str, name: &str) -> R {
     let call = quorate(operation, json!({"cluster": cx.cluster, "name": name}));
     cx.read(call).await.unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Who changed what since an earlier time.
+//! The history page, which shows who changed which resources since an earlier time.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let left_out = changes.left_out_count as f64;
     let body = html! {
         p.hint {
-            "Enter an age or a time under “As of” to see any page as it was then. A change's time leads to the moment before it."
+            "Enter an age or a time under “As of” to see any page as it was then. Click the time of a change to see the state just before that change."
             @if kept.begins_at > Some(0.0) { " This node's history begins " (moment(cx, kept.begins_at)) "." }
         }
         (List::new(cx, "Changes", columns).sorted("-when").tools(tools).show( "Nothing has changed in this time."))

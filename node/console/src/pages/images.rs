@@ -8,7 +8,7 @@ use crate::api::{Result, quorate};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::begin;
+use crate::ui::widgets::empty_state;
 
 const EMPTY: &str = "Send an image from your Docker engine to the cluster:";
 
@@ -34,7 +34,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         "Images",
         List::new(cx, "Repositories", columns)
             .sorted("name")
-            .show_read(begin(EMPTY, "quorate image push web:1")),
+            .show_read(empty_state(EMPTY, "quorate image push web:1")),
     ))
 }
 
@@ -57,6 +57,6 @@ pub(crate) async fn detail(cx: &Context) -> Result<Page> {
         "images",
         name,
         List::new(cx, "Images", columns)
-            .show_read(begin(EMPTY, &format!("quorate image push {name}:1"))),
+            .show_read(empty_state(EMPTY, &format!("quorate image push {name}:1"))),
     ))
 }

@@ -1,4 +1,4 @@
-//! Container instances: a map by zone, their list, and the page of one.
+//! The pages of container instances: a list with a map by zone, and the details of one instance.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,13 @@ use crate::ui::format::{amount, counted, mebibytes, percent, visible};
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{
-    Tone, badge, begin, button, card, facts, figures, gauge, moment, notice, primary_button, shell,
+    Tone, badge, button, card, empty_state, facts, figures, gauge, moment, notice, primary_button,
+    shell,
 };
 
 /// Up to this many instances get a card each; more get a square.
 const CARDS_MAX: usize = 24;
-/// The markup of the map. Zones beyond it show only their totals.
+/// The size limit of the map's HTML. Zones beyond it show only their totals.
 const MAP_BYTES_MAX: usize = 200_000;
 const ZONES_MAX: usize = 64;
 
@@ -82,8 +83,8 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         cx.url(&["join"]),
         "Add a machine",
     );
-    let empty = begin(
-        "An instance is a machine that runs tasks. Print the line that joins one:",
+    let empty = empty_state(
+        "An instance is a machine that runs tasks. To get the command that adds a machine, run:",
         &shell(&cx.cluster, &["quorate", "token", "create"], &[]),
     );
     let body = html! { @if !rows.is_empty() { (map(cx, &rows)) } (List::new(cx, "All instances", columns).sorted("status").show(empty)) };
@@ -158,7 +159,7 @@ pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
         tasks::table(
             cx,
             json!({"containerInstance": id}),
-            begin("It has no such tasks.", "")
+            empty_state("The instance has no matching tasks.", "")
         )
     )?;
     let health = health::instance(cx, &one).await;

@@ -1,4 +1,4 @@
-//! The log viewer. The page has the newest lines, and its script asks for the next ones with their token.
+//! The log viewer. The page is rendered with the newest lines, and its script polls for more with a pagination token.
 
 use jiff::Timestamp;
 use maud::{Markup, html};
@@ -14,22 +14,22 @@ use crate::ui::widgets::{card, hidden};
 
 const TAIL_LINES: usize = 200;
 const LINE_BYTES_MAX: usize = 4000;
-/// Of the markup of one response. Older lines are skipped, and counted.
+/// The size limit of one response's HTML. Older lines are skipped and counted.
 const BYTES_MAX: usize = 200_000;
 const DOWNLOAD_BYTES_MAX: usize = 16 << 20;
 const DOWNLOAD_PAGES_MAX: usize = 50;
 /// The parameters that choose lines.
 const FILTERS: [&str; 4] = ["q", "of", "from", "to"];
-/// Of a service, so that its ended tasks do not fill the token.
+/// How far back a service's logs are read by default, so that its stopped tasks do not fill the pagination token.
 const SERVICE_SPAN_MS: i64 = 86_400_000;
 
-/// `member` is `service` or `task`.
+/// Renders the log viewer for `name`. `member` is `service` or `task`.
 pub(super) async fn viewer(cx: &Context, member: &str, name: &str) -> Markup {
     if cx.at.is_some() {
         return card(
             "Logs",
             "",
-            html! { p.empty { "Logs are not part of the history. " a href=(cx.here().without("at")) { "Show them as they are now" } "." } },
+            html! { p.empty { "Logs are not part of the history. " a href=(cx.here().without("at")) { "Show the current logs" } "." } },
         );
     }
     let first = if cx.request.is_refresh {
@@ -88,7 +88,7 @@ pub(crate) async fn next(cx: &Context) -> Result<Markup> {
     .await
 }
 
-/// In milliseconds since 1970.
+/// Parses a query parameter as a time or an age. Returns milliseconds since 1970.
 fn moment(cx: &Context, parameter: &str) -> Result<Option<i64>> {
     let text = cx.param(parameter).trim();
     let in_utc = || {
@@ -108,7 +108,7 @@ fn moment(cx: &Context, parameter: &str) -> Result<Option<i64>> {
                 .or_else(|_| ago())
         })
         .transpose();
-    Ok(time.map_err(|_| ApiError::invalid("A time is an age such as 15m or 2d, or a date and time in UTC such as 2026-01-31 18:00."))?.map(Timestamp::as_millisecond))
+    Ok(time.map_err(|_| ApiError::invalid("The time is not valid. Enter an age such as 15m or 2d, or a date and time in UTC such as 2026-01-31 18:00."))?.map(Timestamp::as_millisecond))
 }
 
 fn request(cx: &Context, member: &str, name: &str) -> Result<Value> {
@@ -149,7 +149,7 @@ pub(crate) async fn download(cx: &Context) -> Result<String> {
         }
         input["nextToken"] = page.next_token.into();
     }
-    Ok(text + "The download ends here, at its limit. quorate logs prints all.\n")
+    Ok(text + "The download has reached its size limit. Use quorate logs to see all lines.\n")
 }
 
 fn time_of(ms: i64) -> Timestamp {
@@ -182,7 +182,7 @@ fn lines(cx: &Context, response: &admin::LogPage, names_tasks: bool) -> Markup {
     let newest: Vec<Markup> = newest.collect();
     let has_older =
         cx.request.form.is_none() && (events.len() == TAIL_LINES || newest.len() < events.len());
-    // Pages overlap by a millisecond, unless one has nothing else.
+    // Pages overlap by one millisecond, unless all lines of this page are from the same millisecond.
     let before = events
         .get(events.len() - newest.len())
         .zip(events.last())
@@ -191,7 +191,7 @@ fn lines(cx: &Context, response: &admin::LogPage, names_tasks: bool) -> Markup {
     html! {
         @if let Some(time) = before { div.note { a href=(cx.here().with("before", time.to_string())) { "Older lines" } } }
         @for warning in &response.warnings { div.note { (warning) } }
-        @if newest.len() < events.len() { div.note { (counted((events.len() - newest.len()) as f64, "line")) " skipped. quorate logs prints all." } }
+        @if newest.len() < events.len() { div.note { (counted((events.len() - newest.len()) as f64, "line")) " skipped. Use quorate logs to see all lines." } }
         @for line in newest.iter().rev() { (line) }
         input type="hidden" value=(response.next_token);
     }

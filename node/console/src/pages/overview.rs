@@ -13,7 +13,7 @@ use crate::context::{CLUSTERS_MAX, Context};
 use crate::ui::format::{amount, counted, mebibytes, percent, words};
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{Tone, begin, figures, gauge, notice};
+use crate::ui::widgets::{Tone, empty_state, figures, gauge, notice};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let attention = cx.read::<admin::Attention>(quorate("DescribeAttention", json!({})));
@@ -73,7 +73,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         @else if unread.is_empty() { (notice(Tone::Good, "Nothing needs attention.")) }
         @if unread.is_empty() || !clusters.is_empty() {
             (capacity(&clusters, nodes.ok().filter(|_| cx.at.is_none())))
-            (List::new(cx, "Clusters", sizes).prefix("clusters.").show( begin("There is no cluster yet. The first machine that joins creates one:", "quorate token create")))
+            (List::new(cx, "Clusters", sizes).prefix("clusters.").show( empty_state("There is no cluster yet. The first machine that joins creates one:", "quorate token create")))
         }
         @if cx.clusters.len() >= CLUSTERS_MAX { p.hint { "Only the first " (CLUSTERS_MAX) " clusters are shown." } }
     };

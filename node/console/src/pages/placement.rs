@@ -9,7 +9,7 @@ use crate::api::{Result, quorate};
 use crate::context::Context;
 use crate::ui::format::counted;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{begin, card, facts, resource};
+use crate::ui::widgets::{card, empty_state, facts, resource};
 
 async fn explain(cx: &Context, mut subject: Value) -> Result<admin::Placement> {
     subject["cluster"] = cx.cluster.as_str().into();
@@ -17,7 +17,7 @@ async fn explain(cx: &Context, mut subject: Value) -> Result<admin::Placement> {
         .await
 }
 
-/// The script fills it with [`summary`], because the explanation replays history and the page should not wait for that.
+/// A card that the page's script fills with [`summary`]. The explanation replays history, and the page should not wait for that.
 pub(super) fn placeholder(cx: &Context, id: &str, is_placed: bool) -> Markup {
     let title = if is_placed {
         "Why it is on this instance"
@@ -65,7 +65,7 @@ fn decision(cx: &Context, explained: &admin::Placement) -> Markup {
     ])
 }
 
-/// `subject` names a task or a service.
+/// Compares all instances as candidates for `subject`, which names a task or a service.
 pub(super) async fn table(cx: &Context, subject: Value) -> Result<Markup> {
     let title = if subject.get("task").is_none() {
         "Where the next task would go"
@@ -97,8 +97,8 @@ pub(super) async fn table(cx: &Context, subject: Value) -> Result<Markup> {
             Some(it.score.as_ref()?.cpu_left)
         })
         .with("Detail", Kind::Prose, |it| &it.detail);
-    let empty = begin(
-        "The cluster has no instances. Print the line that joins a machine:",
+    let empty = empty_state(
+        "The cluster has no instances. To get the command that adds a machine, run:",
         "quorate token create",
     );
     Ok(html! { (summary) (List::new(cx, "Instances, best first", columns).show( empty)) })

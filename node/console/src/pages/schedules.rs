@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::ui::format::duration;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{badge, begin, button, card, facts, primary_button};
+use crate::ui::widgets::{badge, button, card, empty_state, facts, primary_button};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let create = primary_button(
@@ -41,7 +41,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
                 .with("source", &it.source)
                 .to_string()
         });
-    let empty = begin(
+    let empty = empty_state(
         "A schedule starts a task at set times:",
         "quorate schedule create nightly backup --cron '0 3 * * ? *'",
     );
@@ -101,7 +101,7 @@ pub(crate) async fn detail(cx: &Context) -> Result<Page> {
         .with("Exit code", Kind::Number, |it| it.exit_code)
         .with("Task", Kind::Arn, |it| first_task(&one, it))
         .with("Reason", Kind::Prose, |it| &it.reason);
-    let body = html! { (card("Details", "", details)) (List::new(cx, "Runs", runs).sorted("-run").show( "It has not run yet.")) };
+    let body = html! { (card("Details", "", details)) (List::new(cx, "Runs", runs).sorted("-run").show( "The schedule has not run yet.")) };
     let run = button(
         may_run,
         cx.url(&["schedules", "run"])

@@ -8,7 +8,7 @@ use crate::api::{Result, call};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{begin, section};
+use crate::ui::widgets::{empty_state, section};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (secrets, parameters) = futures::join!(
@@ -21,11 +21,11 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
             |page: ssm::DescribeParametersResult| page.parameters
         ),
     );
-    let no_secrets = begin(
+    let no_secrets = empty_state(
         "Containers get secrets as environment variables. Store one from standard input:",
         "quorate secret set db-password",
     );
-    let no_parameters = begin(
+    let no_parameters = empty_state(
         "Parameters hold settings that tasks share:",
         "aws ssm put-parameter --name /app/mode --type String --value test",
     );

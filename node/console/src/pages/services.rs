@@ -8,7 +8,7 @@ use crate::api::{Result, quorate};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{begin, button, primary_button, shell};
+use crate::ui::widgets::{button, empty_state, primary_button, shell};
 
 pub(super) async fn summaries(cx: &Context, cluster: &str) -> Result<Vec<admin::ServiceSummary>> {
     let call = quorate("ListServiceSummaries", json!({"cluster": cluster}));
@@ -36,7 +36,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         cx.url(&["create-service"]),
         "Create service",
     );
-    let empty = begin(
+    let empty = empty_state(
         "A service keeps a number of tasks running. Create one from a task definition:",
         &shell(
             &cx.cluster,

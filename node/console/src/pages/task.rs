@@ -58,7 +58,7 @@ pub(crate) async fn page(cx: &Context, id: &str, tab: &str) -> Result<Page> {
     })
 }
 
-/// A task's id in a text does not say its cluster.
+/// Looks for the requested task in the user's other clusters. A link that was made from a task id in a message does not name the cluster.
 pub(crate) async fn elsewhere(cx: &Context) -> Option<crate::url::Url> {
     let id = match &cx.segments[..] {
         [section, id] if section == "tasks" => id,

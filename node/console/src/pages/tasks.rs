@@ -10,7 +10,7 @@ use crate::api::{Result, ecs, quorate};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List, PAGE_ROWS};
-use crate::ui::widgets::{begin, choices, primary_button, shell};
+use crate::ui::widgets::{choices, empty_state, primary_button, shell};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let run = primary_button(
@@ -18,8 +18,8 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         cx.url(&["run-task"]),
         "Run task",
     );
-    let empty = begin(
-        "There are no such tasks. Run one from a task definition:",
+    let empty = empty_state(
+        "There are no matching tasks. Run a task from a task definition:",
         &shell(&cx.cluster, &["quorate", "task", "run", "web"], &[]),
     );
     Ok(Page::new("tasks", "Tasks", table(cx, json!({}), empty).await?).actions(run))
@@ -48,7 +48,7 @@ pub(super) async fn search(cx: &Context, mut input: Value) -> Result<(Vec<ecs::T
     ))
 }
 
-/// `scope` has the members of SearchTasks that narrow the list.
+/// Renders a list of tasks. `scope` has the `SearchTasks` members that filter it.
 pub(super) async fn table(cx: &Context, mut scope: Value, empty: Markup) -> Result<Markup> {
     let status = match cx.param("status") {
         "stopped" => Some("STOPPED"),
@@ -60,7 +60,7 @@ pub(super) async fn table(cx: &Context, mut scope: Value, empty: Markup) -> Resu
         "status",
         &[("", "Running"), ("stopped", "Stopped"), ("all", "All")],
     );
-    // The titles of these six are the orders of SearchTasks.
+    // The titles of the first six columns are also the sort keys of `SearchTasks`.
     let list = |tasks: &[ecs::Task]| {
         let mut columns = Columns::of(tasks)
             .with("Task", Kind::Code, |it| short_task(&it.task_arn))

@@ -9,7 +9,7 @@ use crate::api::{Result, quorate};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{Tone, begin, card, facts, notice};
+use crate::ui::widgets::{Tone, card, empty_state, facts, notice};
 
 fn progress(job: &admin::VolumeJob) -> String {
     let words = format!(
@@ -45,7 +45,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         })
         .with("Job", Kind::Text, |it| it.job.as_ref().map(progress))
         .link(|it| cx.link(&["volumes", &it.name]));
-    let empty = begin(
+    let empty = empty_state(
         "The named volumes of a Compose file, and those with the label quorate.sticky=true, appear here:",
         "quorate up",
     );
@@ -85,7 +85,7 @@ pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
     let body = html! {
         @if !volume.detail.is_empty() { (notice(Tone::Bad, &volume.detail)) }
         @if let Some(job) = &volume.job { (notice(Tone::Busy, progress(job))) }
-        (List::new(cx, "Backups", columns).show_read(begin("Make the first one:", &format!("quorate volume backup {name} --cluster {}", cx.cluster))))
+        (List::new(cx, "Backups", columns).show_read(empty_state("This volume has no backups yet. Make the first backup:", &format!("quorate volume backup {name} --cluster {}", cx.cluster))))
         (card("Settings", "", facts(&settings)))
     };
     Ok(Page::new("volumes", name, body))

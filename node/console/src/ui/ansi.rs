@@ -1,4 +1,4 @@
-//! A program's output with its colours. Other escape sequences are left out.
+//! Converts ANSI colours in a program's output to HTML. Other escape sequences are dropped.
 
 use anstyle_parse::{DefaultCharAccumulator, Params, Parser, Perform};
 use maud::{Markup, html};
@@ -7,7 +7,7 @@ use super::format::visible;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Style {
-    /// One of the eight basic ones, which the style sheet keeps readable in both themes.
+    /// One of the eight basic ANSI colours, which the style sheet keeps readable in both themes.
     colour: Option<u16>,
     is_bold: bool,
 }
@@ -83,7 +83,7 @@ pub(crate) fn plain(text: &str) -> String {
         .collect()
 }
 
-/// At most `max` bytes of it.
+/// Renders at most `max` bytes of `text` with its colours.
 pub(crate) fn coloured(text: &str, max: usize) -> Markup {
     html! {
         @for (style, part) in runs(&text[..text.floor_char_boundary(max)]) {

@@ -1,6 +1,6 @@
 //! Numbers, durations and constants as people read them.
 
-/// With thousands separators, and a decimal only below 10.
+/// Formats a number with thousands separators. Only numbers below 10 get a decimal place.
 pub(crate) fn amount(value: f64) -> String {
     if value.fract() != 0.0 && value.abs() < 10.0 {
         return format!("{value:.1}");
@@ -39,7 +39,7 @@ pub(crate) fn percent(part: f64, whole: f64) -> f64 {
     }
 }
 
-/// In its largest unit, rounded down.
+/// Formats a duration in its largest unit, rounded down.
 pub(crate) fn duration(seconds: f64) -> String {
     match seconds.max(0.0) {
         seconds @ ..1.0 => format!("{:.0} ms", seconds * 1000.0),

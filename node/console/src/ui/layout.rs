@@ -1,4 +1,4 @@
-//! The frame around every page: navigation, the cluster and the moment, the heading and tabs.
+//! The frame around every page: navigation, the selectors for cluster and time, the heading and tabs.
 
 use maud::{DOCTYPE, Markup, html};
 use quorate_presentation::short;
@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::url::Url;
 use crate::{ROOT, Reply, assets};
 
-/// The first segment of a path, its title, and its icon as a path in a 16 by 16 square.
+/// The sidebar's entries: the first segment of the URL, the title, and the icon as an SVG path of 16 by 16.
 const SECTIONS: [(&str, &str, &str); 14] = [
     (
         "",
@@ -94,7 +94,7 @@ pub(crate) struct Page {
     pub(crate) actions: Markup,
     pub(crate) tabs: Markup,
     body: Markup,
-    /// `None` if it does not update itself.
+    /// How often the page refreshes, in seconds. `None` if it does not update itself.
     pub(crate) period_s: Option<u8>,
     pub(crate) status: u16,
 }
@@ -301,7 +301,7 @@ fn past_notice(cx: &Context, at: &str) -> Markup {
     )
 }
 
-/// What the page after an action says. The URL has only a key, so a link cannot put words on a page.
+/// The confirmation that is shown after an action. The URL carries only a key, so that a link cannot inject text into a page.
 fn confirmation(done: &str) -> Option<&'static str> {
     Some(match done {
         "create" => "Service created.",

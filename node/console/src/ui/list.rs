@@ -11,7 +11,7 @@ use crate::context::{Context, ITEMS_MAX};
 use crate::url::Url;
 
 pub(crate) const PAGE_ROWS: usize = 50;
-/// Of a cell. It keeps a page of the longest texts within its size.
+/// The most characters in a cell. It bounds the size of a page that is full of long texts.
 const CHARACTERS_MAX: usize = 500;
 
 /// How a column shows and orders its value.
@@ -22,20 +22,20 @@ pub(crate) enum Kind {
     Prose,
     /// An id, an address or an expression.
     Code,
-    /// Shown by its end, as a link if it has a page.
+    /// An ARN. Its last part is shown, as a link if the resource has a page.
     Arn,
     Number,
     Percent,
     /// Seconds since 1970.
     Time,
-    /// Ordered by its tone.
+    /// A status badge, sorted by severity.
     Status,
 }
 
 struct Column {
     title: &'static str,
     kind: Kind,
-    /// One for each row.
+    /// The column's cell in each row.
     cells: Vec<Cell>,
 }
 
@@ -79,13 +79,13 @@ impl<'a, T> Columns<'a, T> {
 pub(crate) struct List<'a> {
     cx: &'a Context,
     title: &'a str,
-    /// Starts the names of its parameters, on a page with several lists.
+    /// The prefix of this list's URL parameters, for pages with several lists.
     prefix: &'a str,
     columns: Vec<Column>,
-    /// One for each row.
+    /// Each row's link, if it has one.
     links: Vec<Option<String>>,
     default_sort: &'a str,
-    /// Only so many of the first columns can be sorted by.
+    /// How many of the leading columns are sortable.
     sortable: usize,
     tools: Markup,
 }
@@ -112,7 +112,7 @@ impl<'a> List<'a> {
         Self { prefix, ..self }
     }
 
-    /// A column's title in lower case, after `-` for descending order. Without it, rows keep their order.
+    /// Sets the default order: a column's title in lower case, with a leading `-` for descending. Without it, rows keep their order.
     pub(crate) fn sorted(self, default_sort: &'a str) -> Self {
         Self {
             default_sort,
@@ -190,13 +190,13 @@ impl<'a> List<'a> {
         )
     }
 
-    /// Shows a list whose rows are all known. `empty` says how to begin.
+    /// Renders a list whose rows are all known. `empty` is shown if there are no rows.
     pub(crate) fn show(&self, empty: impl maud::Render) -> Markup {
         let (page, total) = self.select();
         self.render(&page, total, empty)
     }
 
-    /// The same for the result of [`Context::read_all`], which may be incomplete.
+    /// Like [`Self::show`], for the result of [`Context::read_all`], which may be incomplete.
     pub(crate) fn show_read(&self, empty: impl maud::Render) -> Markup {
         html! { (cut_short(self.links.len())) (self.show(empty)) }
     }
@@ -270,7 +270,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// Says so if a list was not read to its end.
+/// A note that the list is truncated, if `count` has reached the limit.
 pub(crate) fn cut_short(count: usize) -> Markup {
     html! { @if count >= ITEMS_MAX { p.hint { "Only the first " (amount(count as f64)) " are listed. The CLI lists all." } } }
 }
@@ -325,7 +325,7 @@ fn cell(cx: &Context, row: usize, column: &Column) -> Markup {
         Kind::Percent => gauge(value.unwrap_or(0.0)),
         Kind::Time => moment(cx, value),
         Kind::Status => badge(&text),
-        // The style sheet cuts it, and the title has the rest.
+        // The style sheet truncates long text, and the tooltip shows the rest.
         Kind::Text | Kind::Code if text.len() > 40 => {
             html! { span title=(visible(&text, CHARACTERS_MAX)) { (visible(&text, 80)) } }
         }

@@ -12,7 +12,7 @@ pub fn sign_in_page(problem: Option<&str>, key_id: &str, next: &str) -> String {
     sign_in_page_with(&[], problem, key_id, next)
 }
 
-/// The same, with a link for each OpenID Connect provider.
+/// The sign-in form, with a link for each OpenID Connect provider.
 #[must_use]
 pub fn sign_in_page_with(
     providers: &[String],

@@ -8,7 +8,7 @@ use crate::api::Result;
 use crate::context::{Context, DEFAULT_CLUSTER};
 use crate::url::Url;
 
-/// How much something needs attention, the most first.
+/// The severity of a status, which decides its colour. The most severe comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tone {
     Bad,
@@ -19,7 +19,7 @@ pub(crate) enum Tone {
 }
 
 impl Tone {
-    /// Of a status of any service, in upper or lower case.
+    /// The tone of any service's status, which may be in upper or lower case.
     pub(crate) fn of(status: &str) -> Self {
         match words(status).as_str() {
             "Failed" | "Failing" | "Backup failed" | "Backup overdue" | "Backup unreadable"
@@ -74,7 +74,7 @@ pub(crate) fn badge(status: &str) -> Markup {
     html! { @if !matches!(status, "" | "UNKNOWN") { span.badge.(Tone::of(status).class()) { (words(status)) } } }
 }
 
-/// An SVG, because the content security policy forbids inline styles.
+/// A progress bar. It is an SVG, because the content security policy forbids inline styles.
 pub(crate) fn bar(percent: f64, tone: Tone) -> Markup {
     html! { svg.bar.(tone.class()) aria-hidden="true" { rect width=(format!("{:.0}%", percent.clamp(0.0, 100.0))) height="100%" {} } }
 }
@@ -162,7 +162,7 @@ pub(crate) fn command(line: &str) -> Markup {
     html! { div.command { code { (line) } button type="button" data-copy { "Copy" } } }
 }
 
-/// The words as a shell reads them, with `--cluster` unless it is the default. Options with an empty value are left out.
+/// Builds a quoted shell command. It adds `--cluster` unless the cluster is the default, and omits options with an empty value.
 pub(crate) fn shell(cluster: &str, words: &[&str], options: &[(&str, &str)]) -> String {
     let cluster = (
         "--cluster",
@@ -192,8 +192,8 @@ pub(crate) fn shell(cluster: &str, words: &[&str], options: &[(&str, &str)]) -> 
         .join(" ")
 }
 
-/// What an empty list says.
-pub(crate) fn begin(text: &str, line: &str) -> Markup {
+/// The content of an empty list: an explanation, and optionally a command to get started.
+pub(crate) fn empty_state(text: &str, line: &str) -> Markup {
     html! { p { (text) } @if !line.is_empty() { (command(line)) } }
 }
 

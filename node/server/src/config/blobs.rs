@@ -75,7 +75,7 @@ impl Config {
         })
     }
 
-    /// One that keeps the reserve.
+    /// A blob directory at `path` that leaves `blob-reserve-mib` of its disk free.
     pub(crate) fn blob_directory(&self, path: PathBuf) -> Directory {
         Directory::new(Arc::new(Fs), path).with_reserve(
             self.blob_reserve_mib.saturating_mul(1 << 20),

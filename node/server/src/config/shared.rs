@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::Config;
 
-/// What all nodes of a cluster share. Secrets, paths and programs to run are left out.
+/// The settings that all nodes of a cluster share. Secrets, paths and programs to run are left out.
 const KEYS: [&str; 22] = [
     "account",
     "audit-mib",
@@ -31,7 +31,7 @@ const KEYS: [&str; 22] = [
 ];
 
 impl Config {
-    /// Those that differ from the defaults, as a JSON object of flags: each a text or a list of texts.
+    /// The shared settings that differ from their defaults, as a JSON object of flags. Each value is a string or a list of strings.
     #[must_use]
     pub fn settings_for_backups(&self) -> String {
         let [own, defaults] = [self, &Self::default()].map(|it| serde_json::json!(it));
@@ -43,7 +43,7 @@ impl Config {
         Value::Object(changed.map(flag).collect()).to_string()
     }
 
-    /// The flags in [`Self::settings_for_backups`]. A backup cannot set any other.
+    /// Parses the output of [`Self::settings_for_backups`]. Only shared settings are kept, so a backup cannot set any other flag.
     #[must_use]
     pub fn restored_settings(saved: &str) -> Map<String, Value> {
         let mut flags: Map<String, Value> = serde_json::from_str(saved).unwrap_or_default();

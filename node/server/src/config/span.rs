@@ -1,4 +1,4 @@
-//! Spans of time, as settings write them.
+//! Parses and prints the durations in settings.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,19 +9,19 @@ use std::time::Duration;
 pub struct Span(u64);
 
 impl Span {
-    /// A span of so many milliseconds.
+    /// A span of `ms` milliseconds.
     #[must_use]
     pub const fn from_millis(ms: u64) -> Self {
         Self(ms)
     }
 
-    /// Its milliseconds.
+    /// The length in milliseconds.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// As the standard library has it.
+    /// The span as a `Duration`.
     #[must_use]
     pub const fn duration(self) -> Duration {
         Duration::from_millis(self.0)
@@ -39,7 +39,7 @@ impl FromStr for Span {
             .filter(|span| span.subsec_nanos() % 1_000_000 == 0 && !text.trim().contains(' '));
         let ms = span.and_then(|span| u64::try_from(span.as_millis()).ok());
         ms.map(Self)
-            .ok_or_else(|| format!("{text:?} is not a span like 250ms, 60s, 5m or 2h"))
+            .ok_or_else(|| format!("{text:?} is not a duration like 250ms, 60s, 5m or 2h"))
     }
 }
 
@@ -56,9 +56,9 @@ impl fmt::Display for Span {
 /// A range of spans: `600ms..1200ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpanRange {
-    /// Its start.
+    /// The start of the range.
     pub min: Span,
-    /// Its end.
+    /// The end of the range.
     pub max: Span,
 }
 

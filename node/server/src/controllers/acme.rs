@@ -24,13 +24,14 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-/// An order that is given up while the CA still works on it counts against its rate limits.
+/// The timeout of an order. It is long, because an order that is abandoned while the CA still works on it counts against the CA's
+/// rate limits.
 const TIMEOUT: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.3).timeout(TIMEOUT);
 /// How long proxies get to learn the tokens.
 const PROPAGATION: Duration = Duration::from_secs(2);
-/// The pause after a rate limit that names none.
+/// The pause after a rate-limit response that has no usable `Retry-After`.
 const RATE_LIMIT_DEFAULT_MS: u64 = 3_600_000;
 const RETRY_PAUSES_MS: [u64; 3] = [2000, 10_000, 60_000];
 const NONCE_RETRIES: usize = 5;
@@ -85,10 +86,10 @@ pub(super) async fn place(keychain: &Keychain, order: &Order) -> Progress {
             dns_values,
         })
     };
-    limited(Box::pin(work), &pause).await
+    with_timeout(Box::pin(work), &pause).await
 }
 
-/// Has the order at `url` validated and issued.
+/// Asks the CA to validate the order at `url` and to issue its certificate.
 pub(super) async fn finish(keychain: &Keychain, order: &Order, url: String) -> Progress {
     let pause = Pause::default();
     let work = async {
@@ -113,7 +114,7 @@ pub(super) async fn finish(keychain: &Keychain, order: &Order, url: String) -> P
             sleep(Duration::from_millis(own_ms.max(asked_ms))).await;
         }
     };
-    limited(Box::pin(work), &pause).await
+    with_timeout(Box::pin(work), &pause).await
 }
 
 pub(super) async fn generate_key(algorithm: Option<String>) -> Outcome<PrivateKey> {
@@ -125,8 +126,8 @@ pub(super) async fn generate_key(algorithm: Option<String>) -> Outcome<PrivateKe
         .ok_or("a key of that algorithm cannot be generated")?)
 }
 
-/// With the timeout, and the error's causes as one text.
-async fn limited(work: BoxFuture<'_, Outcome<Progress>>, pause: &Pause) -> Progress {
+/// Runs `work` with a timeout. An error becomes `Progress::Failed`, with all of its causes in one text.
+async fn with_timeout(work: BoxFuture<'_, Outcome<Progress>>, pause: &Pause) -> Progress {
     let result = timeout(TIMEOUT, work)
         .await
         .unwrap_or_else(|elapsed| Err(elapsed.into()));
@@ -172,7 +173,7 @@ async fn validate(order: &Order, placed: &mut instant_acme::Order) -> Outcome<()
     Err(format!("validation failed ({need}):{why}").into())
 }
 
-/// Goes on from the order's present status (RFC 8555, section 7.1.6), and returns the chain.
+/// Continues from the order's current status (RFC 8555, section 7.1.6), and returns the certificate chain.
 async fn advance(
     order: &Order,
     placed: &mut instant_acme::Order,
@@ -190,7 +191,7 @@ async fn advance(
     Ok(placed.poll_certificate(&POLLING).await?)
 }
 
-/// Limits each request, and reads `Retry-After`, which the library's errors leave out.
+/// An HTTP client that gives each request a timeout and records `Retry-After`, which the library's errors leave out.
 struct ObservedClient(Box<dyn HttpClient>, Pause);
 
 impl HttpClient for ObservedClient {
@@ -207,7 +208,7 @@ impl HttpClient for ObservedClient {
                 .await
                 .map_err(|_| instant_acme::Error::Str("the directory does not answer"))??;
             *pause.lock() = asked_pause_ms(&response.parts);
-            // The library would take some of these for malformed successes.
+            // The library would mistake some server errors for malformed successes.
             if response.parts.status.is_server_error() {
                 let body = response.body.into_bytes().await.unwrap_or_default();
                 return Err(instant_acme::Error::Other(
@@ -224,7 +225,8 @@ impl HttpClient for ObservedClient {
     }
 }
 
-/// RFC 8555, section 6.6. A date is taken relative to the response's own, so that no clock of ours matters.
+/// The pause that an error response asks for (RFC 8555, section 6.6). A date is compared with the response's `Date` header, so
+/// our clock does not matter.
 fn asked_pause_ms(head: &http::response::Parts) -> Option<u64> {
     let text = |name| head.headers.get(name)?.to_str().ok();
     let date = |name| {
@@ -244,7 +246,7 @@ fn asked_pause_ms(head: &http::response::Parts) -> Option<u64> {
     stated.or((head.status == StatusCode::TOO_MANY_REQUESTS).then_some(RATE_LIMIT_DEFAULT_MS))
 }
 
-/// RFC 8555, section 6.5: a request with a refused nonce is repeated. The library does that for every request but this one.
+/// Finds the account, and retries if the nonce is rejected (RFC 8555, section 6.5). The library does this retry for every other request.
 async fn account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<Account> {
     for _ in 0..NONCE_RETRIES {
         match find_account(keychain, order, pause).await {
@@ -255,7 +257,7 @@ async fn account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<A
     find_account(keychain, order, pause).await
 }
 
-/// Its key is derived from the key file, so every leader finds the same account.
+/// Finds or creates the ACME account. The account's key is derived from the key file, so every leader finds the same account.
 async fn find_account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<Account> {
     let directory = order
         .directory

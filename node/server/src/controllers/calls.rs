@@ -1,4 +1,4 @@
-//! One controller's outside calls, and their results until the log has them.
+//! Tracks one controller's calls to external systems. A call's result is kept until the commands that it led to are committed.
 
 use std::collections::HashMap;
 
@@ -7,22 +7,23 @@ use tokio::task::{Id, JoinSet};
 
 use super::Runner;
 
-/// Passes that get a result whose commands are not committed: at least a minute's. It must not block the controller for good.
+/// How many controller passes get a result whose commands fail to commit. This many passes take at least a minute. The result is
+/// then dropped, so that it cannot block the controller forever.
 const PASSES_MAX: u32 = 120;
 
-/// Dropping it ends the calls in flight.
+/// The calls in flight, and the results of finished calls. Dropping this value aborts the calls in flight.
 #[derive(Default)]
 pub(super) struct Calls {
-    /// Each returns the term in which it began.
+    /// Each task returns the Raft term in which its call began, and the result.
     tasks: JoinSet<(u64, Finished)>,
     keys: HashMap<Id, String>,
     finished: Vec<(u64, Finished)>,
-    /// How many have got `finished`.
+    /// How many passes have been given the results in `finished`.
     passes: u32,
 }
 
 impl Calls {
-    /// Does nothing if `max` calls, or one with the same key, are in flight.
+    /// Starts `call`, unless `max` calls or a call with the same key are already in flight.
     pub(super) fn start(&mut self, runner: &Runner, call: Call, term: u64, max: usize) {
         if self.keys.len() < max && self.keys.values().all(|key| key != call.key()) {
             let (runner, key) = (runner.clone(), call.key().to_owned());
@@ -33,7 +34,7 @@ impl Calls {
         }
     }
 
-    /// Waits until one ends, and takes all that have ended. The panic of a call becomes that of its controller.
+    /// Waits until a call ends, and stores the results of all calls that have ended. A panic in a call is propagated to its controller.
     pub(super) async fn collect(&mut self) {
         let Some(first) = self.tasks.join_next_with_id().await else {
             return std::future::pending().await;
@@ -53,7 +54,7 @@ impl Calls {
         }
     }
 
-    /// The results for a pass. Those of an earlier term are dropped, because another leader may have made the call since.
+    /// The results for a pass. Results from an earlier term are dropped, because another leader may have repeated the call since.
     pub(super) fn results(&mut self, term: u64) -> Vec<Finished> {
         self.passes += 1;
         if self.passes > PASSES_MAX {
@@ -63,7 +64,7 @@ impl Calls {
         self.finished.iter().map(|(_, one)| one.clone()).collect()
     }
 
-    /// After the commands of a pass are committed.
+    /// Drops the results. The runner calls this once the commands of a pass are committed.
     pub(super) fn forget_results(&mut self) {
         self.finished.clear();
         self.passes = 0;

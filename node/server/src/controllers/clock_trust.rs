@@ -1,7 +1,7 @@
-//! Whether the leader's wall clock may decide what is due. Pure.
+//! Decides whether controllers may rely on the leader's wall clock. This module does no I/O.
 //!
-//! A leader whose clock disagrees with the majority hands over within seconds. Until then it must not take a day's occurrences for missed,
-//! or store a time so early that the next leader takes a drain or a join for overdue.
+//! A leader whose clock disagrees with the majority transfers its leadership within seconds. Until then it must not treat a day
+//! of scheduled runs as missed. Nor may it store a time so early that the next leader considers a drain or a join overdue.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate_controllers::ClockTrust;
 use quorate_core::Millis;
 use tokio::time::Instant;
 
-/// Longer than a leader with a wrong clock keeps its leadership.
+/// How long the clock is distrusted after an election or a jump. A leader with a wrong clock gives up its leadership sooner.
 const PROBATION: Duration = Duration::from_secs(10);
 const JUMP_MS: u64 = 5000;
 
@@ -17,7 +17,7 @@ const JUMP_MS: u64 = 5000;
 pub(crate) struct ClockCheck {
     /// The term and both clocks at the last check.
     last: Option<(u64, Millis, Instant)>,
-    /// With its end.
+    /// Why the clock is distrusted, and until when.
     doubt: Option<(ClockTrust, Instant)>,
 }
 

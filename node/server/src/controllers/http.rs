@@ -1,4 +1,5 @@
-//! Sends the HTTP requests of rules, notifications and managed scaling. A request has its guard as an extension.
+//! Sends the HTTP requests of rules, notifications and managed scaling. A request may carry a `Guard` as an extension, which
+//! restricts the addresses that it may connect to.
 
 use std::error::Error;
 use std::sync::LazyLock;
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::outbound::Connector;
 
-/// The status of the response. Redirects are not followed, and the body is not read.
+/// Sends the request, and returns the response's status. Redirects are not followed, and the body is not read.
 pub(super) async fn send(request: http::Request<Bytes>, limit: Duration) -> Result<u16, String> {
     match timeout(
         limit,

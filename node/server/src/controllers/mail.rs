@@ -28,7 +28,7 @@ pub(super) async fn send(mail: Mail) -> Outcome {
                 .map(u16::from)
             {
                 Some(TOO_LARGE) => Outcome::Refused(why),
-                // It can pass once the operator has corrected a setting.
+                // A retry can succeed once the operator has corrected a setting.
                 Some(500..) => Outcome::Failed(why),
                 _ => Outcome::Unavailable(why),
             }

@@ -1,4 +1,5 @@
-//! Runs the controllers while this node leads: `runner` is their one loop, and [`Outside`] is what they reach beyond the cluster's state.
+//! Runs the controllers while this node leads. `runner` has the loop that drives each controller, and [`Outside`] is their
+//! interface to external systems.
 
 mod acme;
 mod calls;
@@ -29,27 +30,27 @@ use crate::config::ScalingGroup;
 use crate::executor::Executor;
 use crate::security::AuditRecord;
 
-/// For an API destination, as in EventBridge.
+/// The timeout of a request to an API destination, as in EventBridge.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a recipient, as in SNS.
+/// The timeout of a delivery to a notification's recipient, as in SNS.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What controllers use that is not replicated. The simulation has its own.
+/// Gives controllers access to everything outside the replicated state. The simulation has its own implementation.
 pub trait Outside: Send + Sync {
     /// The groups of machines that [`call`](Self::call) can reach.
     fn scaling_groups(&self) -> BTreeMap<String, GroupLimits>;
 
-    /// The samples that each node has.
+    /// Reads the metric samples in `ranges` from each node.
     fn read_series(&self, ranges: Vec<SeriesRange>) -> BoxFuture<'_, Vec<NodeReply>>;
 
-    /// Ends within a few minutes.
+    /// Makes a call to an external system. It returns within a few minutes.
     fn call(&self, call: Call) -> BoxFuture<'_, Finished>;
 
     /// Writes to the audit log.
     fn audit(&self, attempt: &Attempt);
 }
 
-/// The network and the programs of the node's machine.
+/// The real [`Outside`], which uses the network and the programs of the node's machine.
 pub(crate) struct Machine {
     pub(crate) executor: Executor,
     pub(crate) keychain: Arc<Keychain>,

@@ -33,7 +33,7 @@ pub(crate) async fn propose_with(
                     is_applied = false;
                 }
             }
-            // This leader or the next one decides the same again.
+            // The controller will produce these commands again, on this leader or the next.
             Err(
                 ProposeError::NotLeader { .. } | ProposeError::Timeout | ProposeError::Overloaded,
             ) => return false,
@@ -46,7 +46,8 @@ pub(crate) async fn propose_with(
     is_applied
 }
 
-/// Splits commands into proposals by size, in order. If one is lost, those after it are stale: they are rejected and decided again.
+/// Splits commands into proposals by size, in order. If a proposal is lost, the later proposals are stale: they are rejected, and
+/// the controller decides again.
 fn proposals(delta: Vec<Command>, mint: &mut IdGenerator) -> Vec<Vec<Item>> {
     let (mut all, mut bytes) = (Vec::new(), PROPOSAL_BYTES);
     for command in delta {

@@ -14,7 +14,7 @@ use super::http::send;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 const ERROR_MAX_BYTES: usize = 1024;
-/// Far more than is shown, so that a token is replaced whole.
+/// How much of the program's standard error is kept. It is far more than is shown, so that a token is never cut before it is redacted.
 const TAIL_BYTES: usize = 256 * 1024;
 const LAST_OUTPUT_WAIT: Duration = Duration::from_secs(1);
 
@@ -60,7 +60,7 @@ async fn execute(program: &str, call: &ProviderCall) -> Result<(), String> {
     }
     let ran = async {
         if let Some(mut input) = child.stdin.take() {
-            // A program need not read it.
+            // The write may fail, because a program need not read its input.
             let _ = input
                 .write_all(format!("{}\n", call.request).as_bytes())
                 .await;
@@ -70,7 +70,7 @@ async fn execute(program: &str, call: &ProviderCall) -> Result<(), String> {
     let status = timeout(CALL_TIMEOUT, ran)
         .await
         .map_err(|_| format!("{program} did not end within {} s", CALL_TIMEOUT.as_secs()))?
-        .map_err(|error| format!("wait for {program}: {error}"))?;
+        .map_err(|error| format!("could not wait for {program}: {error}"))?;
     if status.success() {
         return Ok(());
     }

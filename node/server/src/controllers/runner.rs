@@ -43,10 +43,10 @@ use crate::registry::Registry;
 
 /// A sleeping controller's clock and leadership are checked this often.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// After a proposal that failed, the pause doubles from the first to the second. It is at least the controller's `GATHER_MS`, which reflects
-/// the cost of a pass.
+/// After a failed proposal, the pause doubles from 20 ms up to 500 ms. It is at least the controller's `GATHER_MS`, which
+/// reflects the cost of a pass.
 const BACKOFF: Backoff = Backoff::new(20, 500);
-/// The same state probably causes the same panic.
+/// The pause before a controller that panicked is restarted. It is long, because the same state probably causes the same panic.
 const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(15);
 
 /// What all controllers of a node share.
@@ -55,7 +55,7 @@ pub(crate) struct Runner {
     pub(crate) consensus: Consensus,
     pub(crate) executor: Executor,
     pub(crate) outside: Arc<dyn Outside>,
-    /// It is set soon after the start, on a node that has one.
+    /// The image registry. It is set soon after the start, if the node has a registry.
     pub(crate) registry: Arc<OnceLock<Arc<Registry>>>,
 }
 
@@ -129,7 +129,7 @@ impl Runner {
                 again_after_ms,
                 wake,
             } = step;
-            let seen = Seen::of(&state);
+            let seen = StateMarker::of(&state);
             let after = |ms| (began + Duration::from_millis(ms), self.wall().plus_ms(ms));
             let due = again_after_ms.map(after);
             drop(state);
@@ -216,7 +216,7 @@ impl Runner {
         }
     }
 
-    /// Until either clock reaches its due time, or the leadership or the trust in the clock changes.
+    /// Waits until the monotonic or the wall clock reaches its due time, or until the leadership or the trust in the clock changes.
     async fn until_due(
         &self,
         due: Option<(Instant, Millis)>,
@@ -237,11 +237,11 @@ impl Runner {
         }
     }
 
-    /// Under load it looks once for each `gather`, not once for each log entry.
+    /// Waits for a state change of the kind that `wake` names. Under load it checks once per `gather`, not once per log entry.
     async fn until_changed(
         &self,
         wake: Wake,
-        seen: Seen,
+        seen: StateMarker,
         gather: Duration,
         changes: &mut Receiver<Arc<ChangeSet>>,
     ) {
@@ -250,14 +250,14 @@ impl Runner {
             Wake::Services => {
                 service_changed(changes).await;
                 sleep(gather).await;
-                // The next pass reads a state that has all of these.
+                // Skip the queued changes: the next pass reads a state that includes them all.
                 *changes = changes.resubscribe();
             }
             Wake::Table | Wake::Always => {
                 let (mut applied, mut index) = (self.consensus.applied(), seen.index);
                 while applied.wait_for(|now| *now != index).await.is_ok() {
                     sleep(gather).await;
-                    let now = Seen::of(&self.consensus.state());
+                    let now = StateMarker::of(&self.consensus.state());
                     if wake == Wake::Always || now.table_revision != seen.table_revision {
                         return;
                     }
@@ -269,7 +269,7 @@ impl Runner {
     }
 }
 
-/// Without this, a node would keep leading with a controller that does nothing.
+/// Restarts a controller whenever it panics. Otherwise a node would keep leading with a controller that does nothing.
 async fn restart_after_panic(
     name: &'static str,
     mut start: impl FnMut() -> BoxFuture<'static, ()>,
@@ -284,14 +284,14 @@ async fn restart_after_panic(
     }
 }
 
-/// The state that a pass has decided on.
+/// Identifies the state that a pass has read.
 #[derive(Clone, Copy)]
-struct Seen {
+struct StateMarker {
     index: u64,
     table_revision: u64,
 }
 
-impl Seen {
+impl StateMarker {
     fn of(state: &State) -> Self {
         Self {
             index: state.applied_index(),
@@ -300,7 +300,7 @@ impl Seen {
     }
 }
 
-/// Until a service changes, or anything may have.
+/// Waits until a service changes. Also returns if the whole state was replaced or changes were missed.
 async fn service_changed(changes: &mut Receiver<Arc<ChangeSet>>) {
     loop {
         match changes.recv().await {

@@ -1,4 +1,4 @@
-//! A destination in a directory. The functions block, and take the destination and a path below it.
+//! A backup destination that is a directory. The free functions block. Most take the destination's root and a path below it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,7 +19,7 @@ const CALLS_MAX: usize = 8;
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Directory {
-    /// It is never created, because it may be a share that is not mounted.
+    /// The destination's path. Quorate never creates it, because it may be a network share that is not mounted.
     root: PathBuf,
     calls: Arc<Semaphore>,
 }

@@ -16,9 +16,10 @@ use quorate_core::ids::ClusterName;
 
 use self::directory::Directory;
 
-/// Packs have 16 MiB, but the tree of one directory is never split. This allows about 800 GiB in that directory.
+/// The largest file. Restic's packs have 16 MiB, but the tree of one directory is never split. This limit allows about 800 GiB in
+/// one directory.
 pub(crate) const FILE_MAX_BYTES: usize = 256 << 20;
-/// Of a descriptor or a snapshot.
+/// The largest descriptor or snapshot file.
 pub(crate) const SMALL_FILE_MAX_BYTES: u64 = 1 << 20;
 /// The kind of error after which another attempt may succeed.
 pub(crate) const TRANSIENT: ErrorKind = ErrorKind::Interrupted;
@@ -31,7 +32,7 @@ enum Kind {
     Directory(Directory),
 }
 
-/// Keeps the difference between an absent file and a failure.
+/// Converts a bucket's error. An absent file becomes `NotFound`, and any other failure becomes [`TRANSIENT`].
 pub(crate) fn io_error(error: BlobError) -> io::Error {
     let kind = if matches!(error, BlobError::NotFound(_)) {
         ErrorKind::NotFound
@@ -63,7 +64,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 impl Store {
-    /// Sends no request.
+    /// Creates a client for `address`, without sending a request.
     pub fn open(address: &Address) -> io::Result<Self> {
         Ok(Self(match address {
             Address::Directory(root) => Kind::Directory(Directory::new(root.clone())),
@@ -94,7 +95,7 @@ impl Store {
         }
     }
 
-    /// `None` if the file is absent.
+    /// The size of a file, or `None` if the file is absent.
     pub(crate) async fn size(&self, path: &str) -> io::Result<Option<u64>> {
         let found = match &self.0 {
             Kind::Bucket(bucket) => Box::pin(bucket.sizes(path, false))
@@ -105,7 +106,7 @@ impl Store {
         Ok(found.into_values().next())
     }
 
-    /// The range may end beyond the file.
+    /// Reads a byte range of a file. The range may end beyond the file.
     pub(crate) async fn read(&self, path: &str, range: Range<u64>) -> io::Result<Bytes> {
         match &self.0 {
             Kind::Bucket(bucket) => Box::pin(bucket.get(path, range)).await.map_err(io_error),
@@ -131,7 +132,7 @@ impl Store {
         }
     }
 
-    /// The file may be absent. Returns false if the destination does not allow the deletion.
+    /// Deletes a file if it exists. Returns false if the destination does not allow the deletion.
     pub(crate) async fn remove(&self, path: &str) -> io::Result<bool> {
         match &self.0 {
             Kind::Bucket(bucket) => Box::pin(bucket.remove(path)).await.map_err(io_error),
@@ -154,7 +155,7 @@ impl Store {
             .collect())
     }
 
-    /// `None` if the folder has no descriptor that belongs there.
+    /// Reads a repository's descriptor. Returns `None` if it is missing, invalid, or describes another folder.
     async fn descriptor(&self, folder: &str) -> io::Result<Option<Descriptor>> {
         let file = match self
             .read(

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Store, if_present};
 
-/// No ECS cluster has a dot in its name.
+/// The top folder of off-site backups. It cannot collide with an ECS cluster's folder, because cluster names have no dots.
 pub(crate) const TOP: &str = "control.plane";
 /// A part is sent in one request, which has to end within two minutes.
 pub(crate) const PART_BYTES: u64 = 4 << 20;
@@ -55,9 +55,9 @@ pub struct Manifest {
 pub struct Entry {
     /// The folder of the cluster that sent it.
     pub folder: String,
-    /// It begins with the backup's time.
+    /// The manifest's file name, which begins with the backup's time.
     pub name: String,
-    /// In whole seconds.
+    /// The backup's time, rounded down to whole seconds.
     pub(crate) at: Millis,
     /// The log index, which orders the backups of one cluster even after a clock jump.
     index: u64,
@@ -155,7 +155,7 @@ pub(crate) fn folder_of(state: &State, keychain: &Keychain) -> String {
     .to_owned()
 }
 
-/// The paths of a blob's parts. A digest would tell which public images the cluster has.
+/// The paths of a blob's parts. They do not contain the digest, which would reveal the public images that the cluster has.
 pub(crate) fn image_parts(
     folder: &str,
     keychain: &Keychain,

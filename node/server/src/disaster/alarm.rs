@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_raft::Consensus;
 
-/// Puts it into the log whenever it changes, and when it is over. Goes on until dropped.
+/// Logs the advice whenever it changes, and logs when a leader is back. Runs until the future is dropped.
 pub(crate) async fn alarm(consensus: Consensus, data_dir: &Path) {
     let mut leaderless = consensus.leaderless();
     while leaderless.changed().await.is_ok() {

@@ -1,4 +1,5 @@
-//! The data directory of a node from outside: where consensus has its files, and how others are put in their place.
+//! Replaces the consensus directory (the Raft log and snapshots) of a stopped node. A new directory is built under a temporary
+//! name, and then renamed.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -15,7 +16,7 @@ pub(super) fn consensus(data_dir: &Path) -> PathBuf {
     data_dir.join(CONSENSUS_DIR)
 }
 
-/// Where another one is made; free, whatever an earlier attempt left.
+/// Returns the path at which to build a new consensus directory, after removing anything that an earlier attempt left there.
 pub(super) fn unfinished(data_dir: &Path) -> io::Result<PathBuf> {
     let path = data_dir.join(UNFINISHED);
     match fs::remove_dir_all(&path) {
@@ -24,9 +25,9 @@ pub(super) fn unfinished(data_dir: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Names in a data directory that are in the way of a new node: all but a key file that was put there for it, what an earlier attempt left, and what a
-/// file system has of its own.
-pub(super) fn in_the_way(data_dir: &Path, key_file: &Path) -> io::Result<Vec<String>> {
+/// The entries of a data directory that prevent a restore into it. The key file, `blobs`, `lost+found` and the leftovers of an
+/// earlier attempt are allowed.
+pub(super) fn conflicting_entries(data_dir: &Path, key_file: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(data_dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -47,14 +48,14 @@ pub(super) fn in_the_way(data_dir: &Path, key_file: &Path) -> io::Result<Vec<Str
     Ok(names)
 }
 
-/// Gives what was made its place, where nothing is.
+/// Renames the new directory to the consensus directory, which must not exist yet.
 pub(super) fn put_in_place(data_dir: &Path) -> io::Result<()> {
     fs::rename(data_dir.join(UNFINISHED), consensus(data_dir))?;
     sync(data_dir)
 }
 
-/// Swaps the new directory with the existing one atomically, so that a starting node never finds none and initializes a new one. Returns the name
-/// under which the old one is kept.
+/// Swaps the new directory with the existing one, and returns the path at which the old directory is kept. The swap is atomic,
+/// because a starting node that found no directory would initialize an empty one.
 pub(super) fn exchange(data_dir: &Path, cluster_id: &str) -> io::Result<PathBuf> {
     let (made, place) = (data_dir.join(UNFINISHED), consensus(data_dir));
     renameat_with(CWD, &made, CWD, &place, RenameFlags::EXCHANGE)?;
@@ -100,13 +101,20 @@ mod tests {
         let key_file = dir.path().join("secret.key");
         fs::write(&key_file, "").unwrap();
         fs::create_dir(dir.path().join(UNFINISHED)).unwrap();
-        assert!(in_the_way(dir.path(), &key_file).unwrap().is_empty());
         assert!(
-            in_the_way(&dir.path().join("none"), &key_file)
+            conflicting_entries(dir.path(), &key_file)
+                .unwrap()
+                .is_empty()
+        );
+        assert!(
+            conflicting_entries(&dir.path().join("none"), &key_file)
                 .unwrap()
                 .is_empty()
         );
         fs::create_dir(consensus(dir.path())).unwrap();
-        assert_eq!(in_the_way(dir.path(), &key_file).unwrap(), ["consensus"]);
+        assert_eq!(
+            conflicting_entries(dir.path(), &key_file).unwrap(),
+            ["consensus"]
+        );
     }
 }

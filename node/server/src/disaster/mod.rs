@@ -1,5 +1,6 @@
-//! Operations on the data directory of a stopped node: a backup becomes the first node of a new cluster ([`restore()`]), or a cluster's last disk
-//! does ([`recover`]). Both build the result beside the existing files and swap it in with one step.
+//! Disaster recovery on the data directory of a stopped node. [`restore()`] creates the first node of a new cluster from a
+//! backup. [`recover()`] creates it from a cluster's last surviving disk. Both build the result beside the existing files and
+//! swap it in atomically.
 
 mod alarm;
 mod directory;
@@ -7,5 +8,7 @@ mod recover;
 mod restore;
 
 pub(crate) use alarm::alarm;
-pub use recover::{Outlook, RecoverError, Recovered, is_there, look, recover};
+pub use recover::{Inspection, RecoverError, Recovered, inspect_node, is_reachable, recover};
+#[doc(hidden)]
+pub use recover::{Inspection as Outlook, inspect_node as look, is_reachable as is_there};
 pub use restore::{KeyFile, Loaded, RestoreError, Restored, Target, load, restore, restore_state};

@@ -16,19 +16,19 @@ use tokio::time::timeout;
 
 use super::directory;
 
-/// A node that is there takes a connection at once; a machine that is not may never say so.
+/// The timeout for connecting to another member. A running node accepts at once, but a dead machine may never respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What there is to be saved, and who else is there.
+/// The result of inspecting a stopped node before a recovery.
 #[derive(Debug)]
-pub struct Outlook {
+pub struct Inspection {
     /// What this disk holds.
     pub survivor: OfflineStore,
     /// Other members at whose address something answers.
     pub answering: Vec<Member>,
 }
 
-/// What came of it.
+/// The result of a successful recovery.
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// The new cluster.
@@ -37,30 +37,30 @@ pub struct Recovered {
     pub kept: PathBuf,
 }
 
-/// Why a node does not go on alone. Nothing was changed.
+/// Why a recovery was refused or failed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The disk cannot be read.
-    #[error("read the disk of this node")]
+    #[error("could not read the disk of this node")]
     Survey(#[from] InspectError),
-    /// A majority may well be there.
+    /// A majority of the voters seems to be running.
     #[error(
         "a majority answers: this node, and {answering} more of the {voters} voters. Nothing is lost: start this node again. If a new machine answers at an old address, stop it first, and let it join afterwards"
     )]
     Majority {
-        /// How many of the others.
+        /// How many of the other voters answer.
         answering: usize,
-        /// How many vote.
+        /// How many voters the cluster has.
         voters: usize,
     },
-    /// It is a cluster of one.
+    /// This node is the cluster's only voter, so it needs no recovery.
     #[error("this node is the only voting member of its cluster: nothing is lost, start it")]
     Alone,
     /// The new files cannot be written.
-    #[error("write the new cluster")]
+    #[error("could not write the new cluster's files")]
     Write(#[from] NewClusterError),
-    /// They cannot be put in place.
-    #[error("exchange the files in {}", path.display())]
+    /// The new files cannot be swapped with the old files.
+    #[error("could not replace the files in {}", path.display())]
     Exchange {
         /// The data directory.
         path: PathBuf,
@@ -69,31 +69,33 @@ pub enum RecoverError {
     },
 }
 
-/// Looks at what the node of `data_dir` left, and who of the others answers. No node can start there as long as the answer lives.
+/// Reads the stopped node's data in `data_dir`, and probes the other members. No node can start in that directory until the
+/// result is dropped.
 ///
 /// # Errors
 /// [`RecoverError::Survey`].
-pub async fn look(data_dir: &Path) -> Result<Outlook, RecoverError> {
+pub async fn inspect_node(data_dir: &Path) -> Result<Inspection, RecoverError> {
     let directory = directory::consensus(data_dir);
     let survivor = inspect(ConsensusConfig::new(NodeId(0), Vec::new(), directory)).await?;
     let others = survivor.holds.members.iter();
     let others = others.filter(|member| member.node != survivor.node.node);
-    let knocked = others.map(async |member| is_there(&member.peer_address).await.then_some(member));
-    let answering = join_all(knocked).await.into_iter().flatten();
-    Ok(Outlook {
+    let probes =
+        others.map(async |member| is_reachable(&member.peer_address).await.then_some(member));
+    let answering = join_all(probes).await.into_iter().flatten();
+    Ok(Inspection {
         answering: answering.cloned().collect(),
         survivor,
     })
 }
 
-impl Outlook {
-    /// Why the node must not go on alone, if there is a reason: two clusters would be made of one that lives.
+impl Inspection {
+    /// Checks that the cluster has really lost its majority. Recovering a live cluster would split it into two clusters.
     ///
     /// # Errors
-    /// That reason.
+    /// [`RecoverError::Majority`] or [`RecoverError::Alone`].
     pub fn check(&self) -> Result<(), RecoverError> {
         let answering: Vec<NodeId> = self.answering.iter().map(|member| member.node).collect();
-        judge(
+        check_majority_lost(
             &self.survivor.holds.quorums,
             self.survivor.node.node,
             &answering,
@@ -101,28 +103,30 @@ impl Outlook {
     }
 }
 
-/// Lets the node go on alone. Takes as long as writing its state and reading it back.
+/// Makes the node the only member of a new cluster. This takes as long as writing its state and reading it back.
 ///
 /// # Errors
 /// [`RecoverError`].
-pub fn recover(data_dir: &Path, outlook: &Outlook) -> Result<Recovered, RecoverError> {
-    outlook.check()?;
+pub fn recover(data_dir: &Path, inspection: &Inspection) -> Result<Recovered, RecoverError> {
+    inspection.check()?;
     let failed = |source| RecoverError::Exchange {
         path: data_dir.to_owned(),
         source,
     };
     let made = directory::unfinished(data_dir).map_err(failed)?;
-    // This disk may lack the last entries. The old cluster has no majority, so the new cluster may act as far as the old one could.
-    let state = &outlook.survivor.holds.state;
+    // This disk may lack the last entries. The old cluster has no majority, so the new cluster can keep the old cluster's mode.
+    let state = &inspection.survivor.holds.state;
     let commands =
         quorate_api::restoration::first_commands(state, state.mode(), crate::clock::wall());
-    let cluster_id = outlook.survivor.force_new_cluster_with(&made, commands)?;
-    let kept = directory::exchange(data_dir, &outlook.survivor.cluster_id).map_err(failed)?;
+    let cluster_id = inspection
+        .survivor
+        .force_new_cluster_with(&made, commands)?;
+    let kept = directory::exchange(data_dir, &inspection.survivor.cluster_id).map_err(failed)?;
     tracing::warn!(cluster_id, kept = %kept.display(), "this node is now the only member of a new cluster");
     Ok(Recovered { cluster_id, kept })
 }
 
-fn judge(
+fn check_majority_lost(
     quorums: &[BTreeSet<NodeId>],
     me: NodeId,
     answering: &[NodeId],
@@ -131,9 +135,9 @@ fn judge(
     if voters.iter().eq([&me]) {
         return Err(RecoverError::Alone);
     }
-    let is_there = |voter: &NodeId| *voter == me || answering.contains(voter);
-    if is_quorum(quorums, is_there) {
-        let there = voters.iter().filter(|voter| is_there(voter)).count();
+    let is_reachable = |voter: &NodeId| *voter == me || answering.contains(voter);
+    if is_quorum(quorums, is_reachable) {
+        let there = voters.iter().filter(|voter| is_reachable(voter)).count();
         let answering = there - usize::from(voters.contains(&me));
         return Err(RecoverError::Majority {
             answering,
@@ -144,19 +148,19 @@ fn judge(
 }
 
 /// Whether anything accepts a connection at a node's address.
-pub async fn is_there(address: &str) -> bool {
-    let knocking = async {
+pub async fn is_reachable(address: &str) -> bool {
+    let connecting = async {
         let found: Vec<SocketAddr> = lookup_host(address).await.ok()?.collect();
         TcpStream::connect(&*found).await.ok()
     };
-    matches!(timeout(PROBE_TIMEOUT, knocking).await, Ok(Some(_)))
+    matches!(timeout(PROBE_TIMEOUT, connecting).await, Ok(Some(_)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn judged(voters: &[u64], answering: &[u64]) -> Result<(), RecoverError> {
+    fn check_voters(voters: &[u64], answering: &[u64]) -> Result<(), RecoverError> {
         changing(&[voters], answering)
     }
 
@@ -164,27 +168,27 @@ mod tests {
         let set = |ids: &&[u64]| ids.iter().copied().map(NodeId).collect();
         let quorums: Vec<BTreeSet<NodeId>> = quorums.iter().map(set).collect();
         let answering: Vec<NodeId> = answering.iter().copied().map(NodeId).collect();
-        judge(&quorums, NodeId(1), &answering)
+        check_majority_lost(&quorums, NodeId(1), &answering)
     }
 
     #[test]
     fn a_node_goes_on_alone_only_where_there_is_no_majority() {
-        assert!(judged(&[1, 2, 3], &[]).is_ok());
-        assert!(judged(&[1, 2, 3, 4, 5], &[2]).is_ok());
-        // A learner that answers is no vote.
-        assert!(judged(&[1, 2, 3], &[4]).is_ok());
+        assert!(check_voters(&[1, 2, 3], &[]).is_ok());
+        assert!(check_voters(&[1, 2, 3, 4, 5], &[2]).is_ok());
+        // A learner does not count towards the majority.
+        assert!(check_voters(&[1, 2, 3], &[4]).is_ok());
         assert!(matches!(
-            judged(&[1, 2, 3], &[3]),
+            check_voters(&[1, 2, 3], &[3]),
             Err(RecoverError::Majority {
                 answering: 1,
                 voters: 3
             })
         ));
-        assert!(matches!(judged(&[1], &[]), Err(RecoverError::Alone)));
-        // Node 2 was to be removed by force while 3 was dead: the two that are left have no majority of them both.
+        assert!(matches!(check_voters(&[1], &[]), Err(RecoverError::Alone)));
+        // Node 2 was being removed by force while node 3 was dead. Nodes 1 and 2 are not a majority of both voter sets.
         assert!(changing(&[&[1, 2, 3], &[1, 3]], &[2]).is_ok());
         assert!(changing(&[&[1, 2, 3], &[1, 3]], &[3]).is_err());
-        // Nor is this node, where it only learned.
-        assert!(judged(&[2, 3], &[2]).is_ok());
+        // This node does not count if it was only a learner.
+        assert!(check_voters(&[2, 3], &[2]).is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! A backup becomes the first node of a new cluster.
+//! Creates the first node of a new cluster from a backup.
 
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -23,27 +23,27 @@ use crate::files::{Files, Fs, Open, Sequential};
 use crate::security::store::{self, Stored};
 use crate::{clock, entropy};
 
-/// A read from the disk; large, because all is read in order.
+/// The size of the read buffer. It is large, because a backup is read sequentially.
 const READ_BYTES: usize = 1 << 20;
 
-/// The node that a backup becomes.
+/// The settings of the node that a restore creates.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Its data directory, in which there must be nothing but a key file.
+    /// The data directory. It must be empty, except for a key file and blobs.
     pub data_dir: PathBuf,
-    /// Its key file, which may be put there later.
+    /// The path of the key file, which may be put there later.
     pub key_file: PathBuf,
-    /// Its id. Unset it is that of the first node that the backup knows.
+    /// The node's id. The default is the lowest member id in the backup.
     pub node: Option<u64>,
-    /// Where nodes and agents reach it. Unset it is where the backup knows that node.
+    /// The address for nodes and agents. The default is the node's peer address in the backup.
     pub peer_address: Option<String>,
-    /// Where people reach it. The same.
+    /// The address for API clients. The default is the node's API address in the backup.
     pub api_address: Option<String>,
     /// The log engine.
     pub log_engine: EngineKind,
 }
 
-/// What came of it.
+/// The result of a successful restore.
 #[derive(Clone, Debug)]
 pub struct Restored {
     /// The backup's header.
@@ -52,24 +52,24 @@ pub struct Restored {
     pub digest: Digest,
     /// The new cluster.
     pub cluster_id: String,
-    /// Its node.
+    /// The new cluster's only node.
     pub node: Member,
-    /// The state in it.
+    /// The restored state.
     pub state: State,
-    /// How the key file is.
+    /// Whether the key file matches the backup.
     pub key_file: KeyFile,
 }
 
-/// How a key file and the access keys of a backup are to each other.
+/// Whether a key file can decrypt the access keys in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyFile {
     /// There are no access keys in the backup.
     Unneeded,
-    /// It opens them.
+    /// The key file decrypts the access keys.
     Fits,
-    /// It is not there, or cannot be used.
+    /// The key file is missing or unusable. The string is the error.
     Missing(String),
-    /// It is another one.
+    /// The key file lacks a key that the backup needs. The string is the key file's fingerprint.
     Other(String),
 }
 
@@ -77,22 +77,22 @@ pub enum KeyFile {
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The file cannot be opened.
-    #[error("open {}", path.display())]
+    #[error("could not open {}", path.display())]
     Open {
-        /// Which.
+        /// The backup's path.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
-    /// It is no backup that can be restored.
+    /// The file is not a backup that can be restored.
     #[error("{} cannot be restored", path.display())]
     Backup {
-        /// Which.
+        /// The backup's path.
         path: PathBuf,
         /// The problem.
         source: BackupError,
     },
-    /// There is something in the directory.
+    /// The data directory is not empty.
     #[error("{} is not empty ({found} is there); a backup can be restored only into an empty directory", path.display())]
     NotEmpty {
         /// The directory.
@@ -101,9 +101,9 @@ pub enum RestoreError {
         found: String,
     },
     /// The directory cannot be used.
-    #[error("use {} as a data directory", path.display())]
+    #[error("could not use {} as a data directory", path.display())]
     Directory {
-        /// Which.
+        /// The data directory.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
@@ -111,14 +111,14 @@ pub enum RestoreError {
     /// The node's addresses are unknown.
     #[error("the backup has no address of node {node}; pass --peer-address and --api-address")]
     NoAddress {
-        /// Which.
+        /// The node's id.
         node: u64,
     },
     /// The state cannot record that it is a drill.
-    #[error("the backup is of the first release, and cannot be restored with --drill")]
+    #[error("the backup was made by the first release, and cannot be restored with --drill")]
     TooOldForDrill,
     /// The new node cannot be written.
-    #[error("write the new node")]
+    #[error("could not write the new node's files")]
     Write(#[from] NewClusterError),
 }
 
@@ -149,7 +149,7 @@ impl Target {
     /// # Errors
     /// [`RestoreError::NotEmpty`] or [`RestoreError::Directory`].
     pub fn check(&self) -> Result<(), RestoreError> {
-        let found = directory::in_the_way(&self.data_dir, &self.key_file)
+        let found = directory::conflicting_entries(&self.data_dir, &self.key_file)
             .map_err(|source| self.unusable(source))?;
         if found.is_empty() {
             return Ok(());
@@ -184,7 +184,8 @@ pub fn restore_state(
     );
     commands.extend((!changes.is_empty()).then(|| changes.into_command()));
     let node = node(&about, target)?;
-    // The state knows its nodes with their disks, and refuses another under the same id. The old disk is no part of this cluster: its id is free.
+    // The state records each node's store id, and refuses another store under the same node id. The old disk is not part of the
+    // new cluster, so its store id can be reused.
     let known = state.node(node.node).and_then(|record| record.store);
     let store = known.unwrap_or_else(|| StoreId::from_u128(entropy::number()));
     Fs.create_dir_all(data_dir).map_err(unusable)?;
@@ -202,7 +203,8 @@ pub fn restore_state(
     };
     let cluster_id = force_new_cluster(&made, &beginning)?;
     directory::put_in_place(data_dir).map_err(unusable)?;
-    // So the node is closed from its first moment, and does not start with a key file that lacks the key in use.
+    // Saving the security settings makes the node require TLS from its first start. It also keeps the node from starting with a
+    // key file that lacks the key in use.
     let settings = Settings::of(&state);
     if settings.is_closed {
         let stored = Stored {
@@ -246,13 +248,13 @@ pub fn load(path: &Path, key_file: &Path) -> Result<Loaded, RestoreError> {
     })
 }
 
-/// The node as asked for, and in all else as the backup knows it.
+/// The new node's id and addresses. Values that `target` omits come from the backup.
 fn node(about: &About, target: &Target) -> Result<Member, RestoreError> {
     let first = about.members.iter().map(|member| member.node).min();
     let node = target.node.or(first).unwrap_or(1);
     let known = about.members.iter().find(|member| member.node == node);
-    let address = |said: &Option<String>, of: fn(&peer::Member) -> &String| {
-        let address = said
+    let address = |given: &Option<String>, of: fn(&peer::Member) -> &String| {
+        let address = given
             .clone()
             .or_else(|| known.map(|known| of(known).clone()));
         address.ok_or(RestoreError::NoAddress { node })
@@ -267,7 +269,7 @@ fn node(about: &About, target: &Target) -> Result<Member, RestoreError> {
 /// Whether the access keys in a backup can be opened with the key file at `path`.
 fn key_file(about: &About, state: &State, path: &Path) -> KeyFile {
     if about.key_file.is_empty() {
-        // The new deployment begins with one of its own.
+        // The backup needs no key file, so the new deployment starts with its own.
         let made = Keychain::load_or_make(path);
         return made.map_or_else(
             |error| KeyFile::Missing(error.to_string()),

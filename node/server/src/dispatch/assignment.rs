@@ -1,4 +1,5 @@
-//! Assignments as agents get them: the definition with the task's overrides worked in, and the host ports that were decided. Pure.
+//! Builds the assignments that agents receive. An assignment is a task's definition with the task's overrides and host ports
+//! applied. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -17,20 +18,21 @@ use serde_json::{Map, Value, json};
 
 use super::delta::AssignmentDelta;
 
-/// Encoded size at which a message is cut. On a slow link each message must arrive well within the time after which a node counts as silent.
+/// The encoded size at which a message is split into pieces. On a slow link, each piece must arrive well before the agent
+/// considers the node silent.
 pub(super) const PIECE_BYTES: usize = 32 << 10;
-/// Bounds an assignment. Further aliases resolve through DNS alone.
+/// The most aliases in `/etc/hosts`, which bounds an assignment's size. Further aliases resolve only through DNS.
 const ALIAS_HOSTS_MAX: usize = 500;
 
-/// Everything the agent must run or stop. `delta` is everything, as of a stream that has carried nothing.
-/// An agent that accepts pieces gets several messages, others get one.
+/// The messages that list every task that the agent must run or stop. `delta` must have been computed as if nothing had been sent yet.
+/// An agent that accepts pieces may get several messages. Other agents get a single message.
 pub(super) fn full_set(
     state: &State,
     arn_scope: &ArnScope,
     delta: &AssignmentDelta,
     accepts_pieces: bool,
 ) -> Vec<wire::FullSet> {
-    let mut pieces = pieces(state, arn_scope, &delta.told, accepts_pieces);
+    let mut pieces = pieces(state, arn_scope, &delta.assigned, accepts_pieces);
     if !accepts_pieces || pieces.is_empty() {
         pieces = vec![pieces.concat()];
     }
@@ -46,8 +48,8 @@ pub(super) fn full_set(
     messages.collect()
 }
 
-/// What changed, in messages of bounded size. The first names the forgotten tasks: an agent acts on each message, and holds a new task back from a
-/// sticky volume only if it knows that the old one must stop.
+/// Encodes `delta` in messages of bounded size. The first message names the forgotten tasks, because an agent acts on each
+/// message as it arrives. It holds a new task back from a sticky volume only if it knows that the old task must stop.
 pub(super) fn deltas(
     state: &State,
     arn_scope: &ArnScope,
@@ -56,7 +58,7 @@ pub(super) fn deltas(
 ) -> Vec<wire::Delta> {
     let applied_index = state.applied_index();
     let mut forgotten: Vec<_> = delta.forgotten.iter().map(TaskId::to_string).collect();
-    let mut pieces = pieces(state, arn_scope, &delta.told, accepts_pieces);
+    let mut pieces = pieces(state, arn_scope, &delta.assigned, accepts_pieces);
     if pieces.is_empty() && !forgotten.is_empty() {
         pieces.push(Vec::new());
     }
@@ -72,10 +74,13 @@ pub(super) fn deltas(
 fn pieces(
     state: &State,
     arn_scope: &ArnScope,
-    told: &[(TaskId, bool)],
+    assigned: &[(TaskId, bool)],
     deduplicates: bool,
 ) -> Vec<Vec<wire::Assignment>> {
-    let mut tasks: Vec<&Task> = told.iter().filter_map(|(id, _)| state.task(id)).collect();
+    let mut tasks: Vec<&Task> = assigned
+        .iter()
+        .filter_map(|(id, _)| state.task(id))
+        .collect();
     if deduplicates {
         tasks.sort_by_key(|task| {
             (
@@ -109,7 +114,7 @@ fn pieces(
     pieces
 }
 
-/// `hosts` keeps the result of [`alias_hosts`] by namespace.
+/// Builds one task's assignment. `hosts` caches the result of [`alias_hosts`] by namespace.
 fn assignment(
     state: &State,
     arn_scope: &ArnScope,
@@ -230,7 +235,8 @@ fn alias_hosts(state: &State, namespace: &str) -> AliasHosts {
         .collect()
 }
 
-/// Adds to a container's `extraHosts` the names that no container of its task has, because they may share the file.
+/// Adds `hosts` to a container's `extraHosts`. A name that any container of the task defines is skipped, because the containers
+/// may share `/etc/hosts`.
 fn with_hosts(options_json: &str, hosts: &AliasHosts, all: &[ContainerFeatures]) -> String {
     let mut options: Map<String, Value> = serde_json::from_str(options_json).unwrap_or_default();
     if let Value::Array(entries) = options.entry("extraHosts").or_insert(json!([])) {
@@ -319,7 +325,7 @@ fn health_check(check: &HealthCheck) -> wire::HealthCheck {
     }
 }
 
-/// What ECS tells containers of where they run, and over that what the definition says. The agent adds what it knows better.
+/// The variables that ECS sets in every container, overridden by the definition's variables. The agent adds more.
 fn environment(
     arn_scope: &ArnScope,
     task: &Task,

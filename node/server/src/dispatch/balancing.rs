@@ -1,4 +1,5 @@
-//! Load balancing in an agent's session: its entries of the endpoint table on the wire, and the proxy's status as a command. Pure.
+//! Load balancing in an agent's session. Encodes the load balancers' entries of the endpoint table, and turns the proxy's status
+//! into a command. This module does no I/O.
 
 use quorate_api::acm::ProxyCertificate;
 use quorate_api::keychain::Keychain;
@@ -125,7 +126,7 @@ pub(super) fn aliases(aliases: Vec<Alias>) -> Value {
     })
 }
 
-/// The command for what the state does not have yet; `None` for a status that changes nothing, which is nearly every one.
+/// The command that records a proxy's status. Returns `None` if the status changes nothing, which is the usual case.
 pub(super) fn report(
     state: &State,
     (id, session): (InstanceId, SessionId),
@@ -146,7 +147,7 @@ pub(super) fn report(
         .filter(|_| recorded.role != ProxyRole::None)
         .take(PROBLEMS_MAX);
     let status = ProxyStatus {
-        // The table's entry falls when the newest drain ends, but the table itself never goes back.
+        // The table's drain index decreases when the newest drain ends. The proxy's table never gets older, so keep the highest index.
         drained_through: given
             .drained_through
             .min(state.applied_index())

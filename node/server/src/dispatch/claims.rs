@@ -1,4 +1,7 @@
-//! Claims in an agent's session: parses them, words their refusals, and passes on the challenges of rivals. Pure.
+//! Parses agents' claims, builds the refusals, and relays challenges. This module does no I/O.
+//!
+//! A claim identifies the agent that wants to own an instance, so that a cloned machine can be told from the original. When a
+//! rival claims an instance, the current owner gets a challenge, and answers it to show that it still runs.
 
 use quorate_core::command::NewInstance;
 use quorate_core::ids::{InstanceId, SessionId};

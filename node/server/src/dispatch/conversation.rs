@@ -13,38 +13,38 @@ use tonic::Streaming;
 use super::Dispatcher;
 use super::enrol::{Enrolled, enrol};
 use super::messages::{Message, SILENCE, refused};
-use super::session::{Ending, Outbox, Session};
+use super::session::{EndReason, Outbox, Session};
 use super::submit::{item, submit};
 
-/// How long a new stream may take to say who it is.
+/// How long a new stream may take to send `Register`.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long this node goes on saying that an agent is gone. After that the leader has noticed its silence by itself.
+/// How long this node tries to record an agent's disconnect. By then the leader has noticed the missing heartbeats.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A stream that was opened.
+/// An agent's open gRPC stream.
 pub(super) struct Conversation {
     dispatcher: Arc<Dispatcher>,
     /// The fingerprint of the agent's certified key; `None` without TLS.
     key: Option<String>,
-    hear: Streaming<FromAgent>,
-    say: Outbox,
-    seat: OwnedSemaphorePermit,
+    inbound: Streaming<FromAgent>,
+    outbox: Outbox,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Conversation {
     pub(super) fn new(
         dispatcher: Arc<Dispatcher>,
         key: Option<String>,
-        hear: Streaming<FromAgent>,
-        say: Outbox,
-        seat: OwnedSemaphorePermit,
+        inbound: Streaming<FromAgent>,
+        outbox: Outbox,
+        permit: OwnedSemaphorePermit,
     ) -> Self {
         Self {
             dispatcher,
             key,
-            hear,
-            say,
-            seat,
+            inbound,
+            outbox,
+            permit,
         }
     }
 
@@ -52,37 +52,41 @@ impl Conversation {
     pub(super) async fn run(mut self) {
         let initialized = tokio::select! {
             () = self.dispatcher.stop.cancelled() => return,
-            () = self.say.closed() => return,
-            initialized = begin(&self.dispatcher, self.key.as_deref(), &mut self.hear) => initialized,
+            () = self.outbox.closed() => return,
+            initialized = begin(&self.dispatcher, self.key.as_deref(), &mut self.inbound) => initialized,
         };
         let enrolled = match initialized {
             Ok(enrolled) => enrolled,
             Err(refusal) => {
                 tracing::info!(reason = %refusal.message, "agent refused");
                 count_registration("refused");
-                return part(&self.say, refusal).await;
+                return send_refusal(&self.outbox, refusal).await;
             }
         };
         count_registration("accepted");
-        self.converse(enrolled).await;
+        self.run_session(enrolled).await;
     }
 
-    async fn converse(mut self, me: Enrolled) {
-        let ending = Session::new(Arc::clone(&self.dispatcher), me.clone(), self.say.clone())
-            .run(&mut self.hear)
-            .await;
+    async fn run_session(mut self, me: Enrolled) {
+        let ending = Session::new(
+            Arc::clone(&self.dispatcher),
+            me.clone(),
+            self.outbox.clone(),
+        )
+        .run(&mut self.inbound)
+        .await;
         tracing::info!(instance = %me.instance, why = %ending, "agent left");
         if let Some(refusal) = last_message(&ending) {
-            part(&self.say, refusal).await;
+            send_refusal(&self.outbox, refusal).await;
         }
         let Self {
             dispatcher,
-            hear,
-            say,
-            seat,
+            inbound,
+            outbox,
+            permit,
             ..
         } = self;
-        drop((hear, say, seat));
+        drop((inbound, outbox, permit));
         if is_gone(&ending) {
             record_disconnect(&dispatcher, &me).await;
         }
@@ -92,51 +96,64 @@ impl Conversation {
 async fn begin(
     dispatcher: &Dispatcher,
     key: Option<&str>,
-    hear: &mut Streaming<FromAgent>,
+    inbound: &mut Streaming<FromAgent>,
 ) -> Result<Enrolled, Refused> {
-    let first = timeout(REGISTER_TIMEOUT, hear.message()).await;
+    let first = timeout(REGISTER_TIMEOUT, inbound.message()).await;
     let register: Register = match first {
         Ok(Ok(Some(FromAgent {
             body: Some(from_agent::Body::Register(register)),
         }))) => register,
         Ok(Ok(_)) => return Err(refused(Code::Invalid, "the first message must be Register")),
         Ok(Err(_)) | Err(_) => {
-            return Err(refused(Code::Retry, "the stream did not begin in time"));
+            return Err(refused(
+                Code::Retry,
+                "the agent did not send Register in time",
+            ));
         }
     };
     enrol(dispatcher, register, key).await
 }
 
 /// The last message before the stream is closed, if any.
-fn last_message(ending: &Ending) -> Option<Refused> {
+fn last_message(ending: &EndReason) -> Option<Refused> {
     let code = match ending {
-        Ending::Superseded => Code::Superseded,
-        Ending::Gone => Code::Inactive,
-        Ending::Lapsed | Ending::Uncommitted(_) | Ending::Backlog => Code::Retry,
-        Ending::Invalid(_) => Code::Invalid,
-        Ending::Leaving | Ending::Parted | Ending::Silent | Ending::Stuck => return None,
+        EndReason::Superseded => Code::Superseded,
+        EndReason::Gone => Code::Inactive,
+        EndReason::Lapsed
+        | EndReason::VersionReached
+        | EndReason::Uncommitted(_)
+        | EndReason::Backlog => Code::Retry,
+        EndReason::Invalid(_) => Code::Invalid,
+        EndReason::ShuttingDown
+        | EndReason::StreamClosed
+        | EndReason::Silent
+        | EndReason::Stuck => return None,
     };
     Some(refused(code, ending.to_string()))
 }
 
 /// Whether the disconnect has to be recorded. A node that shuts down does not record it: its agents reconnect elsewhere first.
-fn is_gone(ending: &Ending) -> bool {
+fn is_gone(ending: &EndReason) -> bool {
     match ending {
-        Ending::Parted
-        | Ending::Silent
-        | Ending::Stuck
-        | Ending::Uncommitted(_)
-        | Ending::Backlog
-        | Ending::Invalid(_) => true,
-        Ending::Leaving | Ending::Superseded | Ending::Gone | Ending::Lapsed => false,
+        EndReason::StreamClosed
+        | EndReason::Silent
+        | EndReason::Stuck
+        | EndReason::Uncommitted(_)
+        | EndReason::Backlog
+        | EndReason::Invalid(_) => true,
+        EndReason::ShuttingDown
+        | EndReason::Superseded
+        | EndReason::Gone
+        | EndReason::Lapsed
+        | EndReason::VersionReached => false,
     }
 }
 
 /// Sends the last message, unless the agent no longer reads.
-async fn part(say: &Outbox, refusal: Refused) {
-    let Message(word) = refusal.into();
+async fn send_refusal(outbox: &Outbox, refusal: Refused) {
+    let Message(message) = refusal.into();
     // An agent that does not read it has left, and needs no reason.
-    let _ = timeout(SILENCE, say.send(Ok(word))).await;
+    let _ = timeout(SILENCE, outbox.send(Ok(message))).await;
 }
 
 async fn record_disconnect(dispatcher: &Dispatcher, me: &Enrolled) {

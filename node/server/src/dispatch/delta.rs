@@ -1,4 +1,5 @@
-//! The assignments that an agent lacks: the difference between the state and what its stream has carried. Pure.
+//! Computes the assignments that an agent lacks: the difference between the state and what was already sent on its stream. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +12,9 @@ use quorate_core::state::{InstanceStatus, Task};
 pub(super) struct Sent(BTreeMap<TaskId, bool>);
 
 impl Sent {
-    /// `delta` is on its way.
+    /// Records that `delta` is being sent.
     pub(super) fn note(&mut self, delta: &AssignmentDelta) {
-        self.0.extend(delta.told.iter().copied());
+        self.0.extend(delta.assigned.iter().copied());
         for task in &delta.forgotten {
             self.0.remove(task);
         }
@@ -23,9 +24,9 @@ impl Sent {
 /// The assignments to send.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct AssignmentDelta {
-    /// Tasks to run or, where it says so, to stop.
-    pub(super) told: Vec<(TaskId, bool)>,
-    /// Tasks that were sent and are the agent's no more: they have ended, or were given up.
+    /// The tasks to assign, each with whether it must stop.
+    pub(super) assigned: Vec<(TaskId, bool)>,
+    /// Tasks that were sent but are no longer assigned to the agent, because they have ended or were given up.
     pub(super) forgotten: Vec<TaskId>,
 }
 
@@ -36,7 +37,7 @@ pub(super) fn delta(state: &State, instance: InstanceId, sent: &Sent) -> Assignm
     delta_of(state, instance, sent, &tasks)
 }
 
-/// What it lacks of these tasks. STOPPED ones are not assigned: the agent treats their containers as orphans.
+/// Like [`delta`], but only for `tasks`. STOPPED tasks are not assigned, so the agent treats their containers as orphans.
 pub(super) fn delta_of(
     state: &State,
     instance: InstanceId,
@@ -48,8 +49,8 @@ pub(super) fn delta_of(
         let is_its_own = |task: &&Task| task.instance == instance && task.holds_resources();
         let due = state.task(id).filter(is_its_own).map(Task::must_stop);
         match (due, sent.0.get(id)) {
-            (Some(stop), Some(told)) if stop == *told => {}
-            (Some(stop), _) => delta.told.push((*id, stop)),
+            (Some(stop), Some(assigned)) if stop == *assigned => {}
+            (Some(stop), _) => delta.assigned.push((*id, stop)),
             (None, Some(_)) => delta.forgotten.push(*id),
             (None, None) => {}
         }
@@ -64,26 +65,26 @@ pub(super) fn needs_delivery(state: &State, id: &TaskId, index: u64) -> bool {
     })
 }
 
-/// How a session stands in the state.
+/// The status of an agent's session in the replicated state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
-    /// The newest of its instance, and connected.
+pub(super) enum SessionStatus {
+    /// The session is its instance's newest, and is connected.
     Current,
-    /// A newer session took its place.
+    /// A newer session has replaced this session.
     Superseded,
-    /// The leader counts it as disconnected, or lost; only a new session mends that.
+    /// The leader has marked the instance as disconnected or lost. The agent must register again.
     Lapsed,
     /// The instance was deregistered, or is unknown.
     Gone,
 }
 
-/// How this session of the instance stands.
-pub(super) fn standing(state: &State, id: InstanceId, session: SessionId) -> Standing {
+/// Looks up the status of `session`, which belongs to the instance `id`.
+pub(super) fn session_status(state: &State, id: InstanceId, session: SessionId) -> SessionStatus {
     match state.instance(&id) {
-        None => Standing::Gone,
-        Some(instance) if instance.status == InstanceStatus::Inactive => Standing::Gone,
-        Some(instance) if instance.session != session => Standing::Superseded,
-        Some(instance) if !instance.connected => Standing::Lapsed,
-        Some(_) => Standing::Current,
+        None => SessionStatus::Gone,
+        Some(instance) if instance.status == InstanceStatus::Inactive => SessionStatus::Gone,
+        Some(instance) if instance.session != session => SessionStatus::Superseded,
+        Some(instance) if !instance.connected => SessionStatus::Lapsed,
+        Some(_) => SessionStatus::Current,
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps this node's endpoint table current, and sends each agent on the task network or with a proxy what changed in it.
+//! Keeps this node's endpoint table current, and sends its changes to each agent that is on the task network or runs a proxy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const BATCH: Duration = Duration::from_millis(20);
 /// The table that all sessions of a node share.
 #[derive(Default)]
 pub(super) struct Feed {
-    /// The state that `table` is of.
+    /// The state from which `table` was computed.
     followed: Mutex<Arc<State>>,
     table: watch::Sender<EndpointTable>,
 }
@@ -39,7 +39,7 @@ impl Feed {
         }
     }
 
-    /// Its first update is at least as new as this node's state is now.
+    /// Subscribes an agent to the table. The first update is at least as new as this node's current state.
     pub(super) fn subscribe(
         &self,
         consensus: &Consensus,
@@ -93,7 +93,7 @@ impl Subscription {
             .await
             .expect("the dispatcher outlives its sessions");
         let table = self.table.borrow_and_update().clone();
-        // The keys come and go with the role.
+        // Only ingress instances get certificates' private keys, so a change of role resends the whole table.
         let is_ingress = table.is_ingress(self.instance);
         let sent = self
             .sent

@@ -18,10 +18,10 @@ use super::submit::{Settled, item, submit};
 use super::{Dispatcher, claims, identity, network, registration};
 use crate::entropy;
 
-/// How long a registration may take. Agents wait five seconds for a welcome; an election fits in, and the answer has to come before they leave.
+/// How long a registration may take. It is long enough for an election, and shorter than the five seconds that agents wait for `Welcome`.
 const ENROL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// An agent's session, as the state has it.
+/// A registered agent's identity and capabilities.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Enrolled {
     pub(super) instance: InstanceId,
@@ -34,7 +34,7 @@ pub(super) struct Enrolled {
     /// The state version that the agent's network offer or claim needs, if the cluster lacks it. The agent registers again when the cluster has it.
     pub(super) awaited_version: Option<StateVersion>,
     pub(super) has_claim: bool,
-    /// As the agent reported it last.
+    /// The round-trip time that the agent last reported.
     pub(super) round_trip_ms: u64,
 }
 
@@ -185,7 +185,7 @@ async fn create_default(dispatcher: &Dispatcher, deadline: Instant) -> Result<()
         .map_err(|rejection| refusal(&rejection))
 }
 
-/// Waits until this node's own state has come as far as `index`.
+/// Waits until this node has applied the log up to `index`.
 pub(super) async fn catch_up(
     dispatcher: &Dispatcher,
     index: u64,
@@ -195,11 +195,14 @@ pub(super) async fn catch_up(
     let reached = timeout_at(deadline, applied.wait_for(|applied| *applied >= index)).await;
     match reached {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) | Err(_) => Err(refused(Code::Retry, "this node is behind; try another one")),
+        Ok(Err(_)) | Err(_) => Err(refused(
+            Code::Retry,
+            "this node is behind the leader; try another node",
+        )),
     }
 }
 
-/// Without an outcome another node may do better.
+/// The refusal for a proposal that got no outcome. The agent usually retries, because another node may succeed.
 pub(super) fn unsettled(error: &ProposeError) -> Refused {
     match error {
         ProposeError::TooLarge { .. } => refused(Code::Invalid, error.to_string()),
@@ -211,7 +214,7 @@ pub(super) fn unsettled(error: &ProposeError) -> Refused {
     }
 }
 
-/// The agent's refusal for a rejection.
+/// The refusal to send to an agent whose command the state machine rejected.
 pub(super) fn refusal(rejection: &Rejection) -> Refused {
     let text = rejection.to_string();
     match rejection {

@@ -77,7 +77,8 @@ pub(super) fn bind(new: &mut NewInstance, key: Option<&str>, state: &State) -> R
     Ok(())
 }
 
-/// What an agent keeps, to show to nodes of the clusters that this one replaced. A drill or a standby has replaced no cluster.
+/// The proofs that this cluster replaced earlier clusters. An agent stores them, and shows them to nodes of those clusters. A
+/// drill or a standby has replaced no cluster.
 pub(super) fn proofs(dispatcher: &Dispatcher) -> Vec<Superseded> {
     let state = dispatcher.consensus.state();
     superseded::clusters(&state)
@@ -154,7 +155,8 @@ pub(super) fn check_not_founded_again(
     Err(refused(Code::Retry, why))
 }
 
-/// Only a node with the same key file can make one, so an agent cannot stop a cluster by itself, nor with a key that was replaced.
+/// The valid proofs that `cluster_id` was replaced. Only a node with the same key file can compute them, so an agent cannot stop
+/// a cluster by itself. Proofs from a key that was replaced are not valid.
 fn valid_proofs(keychain: &Keychain, cluster_id: &str) -> Vec<String> {
     let proofs = keychain.derive_from_unreplaced(&format!("superseded cluster {cluster_id}"));
     proofs.iter().map(hex::encode).collect()

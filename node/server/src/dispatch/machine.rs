@@ -1,6 +1,7 @@
 //! Turns what heartbeats report about a machine into commands, and builds the orders for its sticky volumes. Pure.
 //!
-//! Every heartbeat repeats its report, so a command is made only where the state differs, and one that fails needs no retry.
+//! Every heartbeat repeats its report. So a command is needed only if the report differs from the state, and a failed command
+//! needs no retry.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +13,9 @@ use quorate_resources::copy_mark::CopyMark;
 
 use super::report::{cut, time};
 
-/// Characters of a fault's text, and of a name, that enter the log.
+/// The most characters of a fault's text, or of a name, that are written to the Raft log.
 const TEXT_MAX_CHARS: usize = 300;
-/// Copies of one machine that are recorded.
+/// The most volume copies that are recorded for one machine.
 const COPIES_MAX: usize = 500;
 
 /// An instance, and its agent's session.
@@ -60,7 +61,8 @@ pub(super) fn machine_health(
     })
 }
 
-/// The probes that a network check should have reached. An older agent starts none, nor does one that is disconnected.
+/// The problems with probes that a network check should have reached. Older agents and disconnected agents start no probes, so
+/// they are skipped.
 pub(super) fn unreached_probes(state: &State, check: &wire::NetworkCheck) -> BTreeSet<String> {
     let runs_probes = |id: &str| {
         let instance = id.parse().ok().and_then(|id| state.instance(&id));

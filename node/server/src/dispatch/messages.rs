@@ -48,7 +48,7 @@ impl From<TableUpdate> for Message {
     }
 }
 
-/// The last message of a stream.
+/// Builds a refusal, which is always the last message of a stream.
 pub(super) fn refused(code: Code, message: impl Into<String>) -> Refused {
     Refused {
         code: code.into(),
@@ -67,7 +67,7 @@ pub(super) fn nodes(state: &State) -> Nodes {
     }
 }
 
-/// A span as the protocol has it.
+/// Converts a duration to the protocol's milliseconds.
 pub(super) fn as_ms(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! One conversation per connected agent, on whichever node the agent came to.
+//! The node's side of the agent protocol. Each agent has one gRPC stream, a conversation, to any one node.
 //!
 //! An agent's assignments follow from this node's own state ([`delta`]); its reports become commands that are submitted through the leader. Nothing
 //! here is stored: when a node dies, its agents reconnect to another and resynchronize.
@@ -51,14 +51,14 @@ use crate::security::Connection;
 #[derive(Clone)]
 pub struct AgentKey(pub String);
 
-/// Streams open at once: as many instances as a node is made for, in case it is the last one standing.
+/// The most streams that are open at once. It covers the largest supported fleet, because all agents may end up on one node.
 const STREAMS_MAX: usize = 20_000;
 /// Messages queued for one agent. An agent that does not read them in time is disconnected, and reconnects elsewhere.
 const OUTBOX_MESSAGES: usize = 64;
 /// The limit of one message from an agent: agents of the first release send a full report in one message.
 const AGENT_MESSAGE_BYTES: usize = 16 << 20;
 
-/// A node's side of all conversations with agents. Clones are the same side.
+/// Serves all agents that connect to this node. Clones share their state.
 #[derive(Clone)]
 pub struct Dispatch {
     dispatcher: Arc<Dispatcher>,
@@ -75,14 +75,14 @@ struct Dispatcher {
     heartbeat: crate::heartbeats::FleetInterval,
     endpoints: endpoints::Feed,
     streams: Arc<Semaphore>,
-    /// Where conversations run: not where they are served from, which is where Raft runs.
+    /// The runtime that conversations run on. The gRPC service itself is served from Raft's runtime.
     runtime: Handle,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl Dispatch {
-    /// Begins to follow the state, and serves agents once [`Dispatch::service`] is mounted; all of it runs on the caller's runtime,
+    /// Starts to watch the state. Agents are served once [`Dispatch::service`] is mounted. All work runs on the caller's runtime,
     /// wherever the service is mounted.
     #[must_use]
     pub fn new(
@@ -132,7 +132,8 @@ impl Dispatch {
         AgentGatewayServer::new(self.clone()).max_decoding_message_size(AGENT_MESSAGE_BYTES)
     }
 
-    /// Closes all streams in order, so that agents move on at once, and waits until that is done. Consensus has to outlive it.
+    /// Closes all streams gracefully, so that agents reconnect elsewhere at once, and waits until they are closed. Consensus must
+    /// keep running until this returns.
     pub async fn shutdown(&self) {
         self.dispatcher.stop.cancel();
         self.dispatcher.tasks.close();
@@ -151,20 +152,20 @@ impl AgentGateway for Dispatch {
         if self.dispatcher.stop.is_cancelled() {
             return Err(Status::unavailable("this node is shutting down"));
         }
-        let Ok(seat) = Arc::clone(&self.dispatcher.streams).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.dispatcher.streams).try_acquire_owned() else {
             return Err(Status::resource_exhausted(
                 "this node has reached its limit of agents",
             ));
         };
-        let (say, outbox) = mpsc::channel(OUTBOX_MESSAGES);
+        let (sender, outbox) = mpsc::channel(OUTBOX_MESSAGES);
         let conversation = Conversation::new(
             Arc::clone(&self.dispatcher),
             Connection::key(&request)
                 .map(|key| key.fingerprint())
                 .or_else(|| Some(request.extensions().get::<AgentKey>()?.0.clone())),
             request.into_inner(),
-            say,
-            seat,
+            sender,
+            permit,
         );
         let dispatcher = &self.dispatcher;
         dispatcher
@@ -174,7 +175,8 @@ impl AgentGateway for Dispatch {
     }
 }
 
-/// Tells conversations what changed for them. One task reads for all, so that an entry wakes only those it concerns.
+/// Notifies conversations of state changes. One task reads the changes for all of them, so that a log entry wakes only the
+/// conversations that it affects.
 async fn follow(dispatcher: Arc<Dispatcher>) {
     let mut changes = dispatcher.consensus.changes();
     loop {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 /// Time for every instance to drop a task from DNS.
 const WITHDRAWAL: Duration = Duration::from_secs(1);
 
-/// Adds an agent's offer to its registration, or the reason why it is not taken.
+/// Adds an agent's offer to join the task network to its registration. If the offer is declined, adds the reason as an attribute instead.
 pub(super) fn admit(
     new: &mut NewInstance,
     offer: Option<&wire::NetworkOffer>,
@@ -75,7 +75,7 @@ pub(super) fn full_set_delay<'a>(
     })
 }
 
-/// Stops that are not sent yet, oldest first. Each batch leaves it after [`WITHDRAWAL`].
+/// Batches of task stops that are not sent yet, oldest first. Each batch is due after [`WITHDRAWAL`].
 #[derive(Default)]
 pub(super) struct DelayedStops(VecDeque<(Instant, BTreeSet<TaskId>)>);
 
@@ -93,7 +93,7 @@ impl DelayedStops {
         }
     }
 
-    /// Waits for the next that are due. Dropping the future loses nothing.
+    /// Waits until the oldest batch is due, and returns it. Cancel-safe.
     pub(super) async fn due(&mut self) -> Option<BTreeSet<TaskId>> {
         sleep_until(self.0.front()?.0).await;
         self.0.pop_front().map(|(_, tasks)| tasks)

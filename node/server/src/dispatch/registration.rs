@@ -9,9 +9,9 @@ use quorate_core::ids::{InstanceId, NodeId, SessionId};
 use quorate_core::state::{HostPort, InstanceVersion, PortRange, Resources};
 use quorate_proto::agent as wire;
 
-/// Attributes of one instance. ECS itself gives some fifty; the row in a snapshot must stay small.
+/// The most attributes of one instance, which keeps its row in a snapshot small. ECS itself sets about fifty.
 const ATTRIBUTES_MAX: usize = 512;
-/// ECS's limit for names and values of attributes; also taken for all other short texts of a registration.
+/// ECS's limit for the names and values of attributes. It also applies to the other short texts of a registration.
 const TEXT_MAX_CHARS: usize = 255;
 
 /// A message that no correct agent sends.
@@ -19,7 +19,7 @@ const TEXT_MAX_CHARS: usize = 255;
 #[error("{0}")]
 pub(super) struct Invalid(pub(super) String);
 
-/// The registration in `register`, on `node`. It gets `fresh` as its id, unless it has one.
+/// Parses a registration that arrived at `node`. The instance gets the id `fresh`, unless the agent already has an id.
 pub(super) fn parse(
     register: wire::Register,
     fresh: InstanceId,
@@ -84,7 +84,8 @@ fn short(what: &str, text: String) -> Result<String, Invalid> {
     Ok(text)
 }
 
-/// CPU and MEMORY have to be there, GPU may be; kinds of resources that are not known here are left to newer nodes.
+/// Parses an instance's resources. CPU and MEMORY are required, and GPU is optional. Unknown kinds are ignored, because they are
+/// meant for newer nodes.
 fn resources(stated: &[wire::Resource]) -> Result<Resources, Invalid> {
     let mut ports = BTreeSet::new();
     for (name, protocol) in [("PORTS", Protocol::Tcp), ("PORTS_UDP", Protocol::Udp)] {
@@ -134,7 +135,7 @@ fn dynamic_ports(first: u32, last: u32) -> Result<PortRange, Invalid> {
 fn attributes(stated: Vec<wire::Attribute>) -> Result<BTreeMap<String, String>, Invalid> {
     if stated.len() > ATTRIBUTES_MAX {
         return Err(Invalid(format!(
-            "an instance has at most {ATTRIBUTES_MAX} attributes"
+            "an instance can have at most {ATTRIBUTES_MAX} attributes"
         )));
     }
     let pairs = stated.into_iter().map(|attribute| {

@@ -1,4 +1,5 @@
-//! What an agent saw of its tasks, parsed and cut to size: what goes into the log is bounded, whatever an engine writes into its errors.
+//! Parses an agent's reports about its tasks. Texts are truncated, so that a container engine's errors cannot make a Raft log
+//! entry arbitrarily large.
 
 use quorate_core::Millis;
 use quorate_core::command::{ContainerObserved, TaskObserved};
@@ -8,15 +9,16 @@ use quorate_proto::agent as wire;
 
 use super::registration::Invalid;
 
-/// Reasons are for people; ECS cuts its own at 1024 characters.
+/// The longest reason. Reasons are only read by people, and ECS also truncates them at 1024 characters.
 const REASON_MAX_CHARS: usize = 1024;
-/// The end of a container's output; Quorate's agents send no more.
+/// How much of the end of a container's output is kept. Quorate's agents send no more.
 const OUTPUT_MAX_BYTES: usize = 1024;
-/// Ids and digests of engines have 64 hexadecimal digits and a prefix.
+/// The longest name, id or digest from a container engine. Ids and digests have a prefix and 64 hexadecimal digits.
 const ENGINE_TEXT_MAX_CHARS: usize = 255;
-/// Containers of a task: ten times what a definition may have.
+/// The most containers in one task's report: ten times what a task definition may have.
 const CONTAINERS_MAX: usize = 100;
-/// Reported ports of one task that enter the log. With more, the task keeps the ports that were placed, which are the ones its agent uses.
+/// The most reported ports of one task that are written to the log. With more, the task keeps the ports from its placement, which
+/// its agent uses anyway.
 const BINDINGS_MAX: usize = 100;
 
 /// The agent's observation of one task. If it cannot be parsed, only the task's status is taken, or nothing; other tasks are not affected.
@@ -106,7 +108,7 @@ fn container(seen: wire::ContainerObserved) -> Result<ContainerObserved, Invalid
     })
 }
 
-/// An agent of before health checks says nothing.
+/// Parses a container's health. Agents from before health checks existed send an empty string.
 fn health(text: &str) -> Result<Option<Health>, Invalid> {
     match text {
         "" => Ok(None),

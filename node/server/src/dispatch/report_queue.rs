@@ -1,4 +1,4 @@
-//! The reports of one agent on their way into the log.
+//! Queues one agent's task reports, and commits them to the Raft log in order.
 
 use std::sync::Arc;
 
@@ -9,22 +9,22 @@ use quorate_proto::agent::Report;
 use quorate_raft::ProposeError;
 use tokio::time::{Duration, Instant};
 
-use super::session::Ending;
+use super::session::EndReason;
 use super::submit::submit;
 use super::{Dispatcher, report};
 
-/// How long a report may take to be committed. Agents take a node that needs longer than five seconds for one that is cut off.
+/// How long a report may take to be committed. After five seconds, an agent assumes that the node is partitioned.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
-/// Tasks that may wait while an earlier report is being committed: two full reports of the fullest instance.
+/// The most task observations that may wait while an earlier report is being committed. This fits two full reports of the largest instance.
 const TASKS_WAITING: usize = 20_000;
 
-/// Why observations are not in the state.
+/// Why a report was not committed.
 pub(super) enum ReportCommitError {
     RetryReason(ProposeError),
     Rejected(Rejection),
 }
 
-/// Commits one after the other. However many they are, each has its time: a large report that is getting on is not given up.
+/// Commits the items in order. Each item has its own timeout, so a large report does not time out while it makes progress.
 pub(super) async fn commit(
     dispatcher: Arc<Dispatcher>,
     items: Vec<Item>,
@@ -39,19 +39,19 @@ pub(super) async fn commit(
     Ok(())
 }
 
-/// Reports by their numbers: one lot is being committed, the others wait together, in order, for the next.
+/// The queue of reports, tracked by sequence number. One batch is committed at a time. Reports that arrive meanwhile form the next batch.
 pub(super) struct Reports {
     pub(super) committing: Fuse<BoxFuture<'static, Result<(), ReportCommitError>>>,
-    /// The newest report in the lot that is being committed.
-    pub(super) underway: u64,
+    /// The newest report in the batch that is being committed.
+    pub(super) in_flight: u64,
     waiting: Vec<TaskObserved>,
-    /// The newest report that waits, or was taken from there.
+    /// The newest report that was received.
     newest: u64,
-    /// The newest whose agent waits for the acknowledgement.
+    /// The newest report for which the agent awaits an acknowledgement.
     pub(super) awaited: u64,
-    /// The newest that is in the log for good.
+    /// The newest report that is committed.
     pub(super) committed: u64,
-    /// The newest of which the agent knows that.
+    /// The newest report that was acknowledged to the agent.
     pub(super) acknowledged: u64,
 }
 
@@ -59,7 +59,7 @@ impl Default for Reports {
     fn default() -> Self {
         Self {
             committing: Fuse::terminated(),
-            underway: 0,
+            in_flight: 0,
             waiting: Vec::new(),
             newest: 0,
             awaited: 0,
@@ -70,13 +70,13 @@ impl Default for Reports {
 }
 
 impl Reports {
-    /// Adds a report; one that is here already was only sent again.
-    pub(super) fn add(&mut self, report: Report, dispatcher: &Dispatcher) -> Result<(), Ending> {
+    /// Queues a report. A report that was already received is a retransmission, and is ignored.
+    pub(super) fn add(&mut self, report: Report, dispatcher: &Dispatcher) -> Result<(), EndReason> {
         if report.seq <= self.newest {
             return Ok(());
         }
         if self.waiting.len() > TASKS_WAITING {
-            return Err(Ending::Backlog);
+            return Err(EndReason::Backlog);
         }
         for mut observed in report
             .tasks
@@ -93,12 +93,12 @@ impl Reports {
         Ok(())
     }
 
-    /// What waits, if a report does; it may be empty.
+    /// Takes the waiting observations as the next batch, which may be empty. Returns `None` if no report waits.
     pub(super) fn take_waiting(&mut self) -> Option<Vec<TaskObserved>> {
-        if self.newest == self.underway {
+        if self.newest == self.in_flight {
             return None;
         }
-        self.underway = self.newest;
+        self.in_flight = self.newest;
         Some(std::mem::take(&mut self.waiting))
     }
 }

@@ -1,4 +1,4 @@
-//! Answers to what an agent asks on behalf of one of its tasks: secrets, credentials, the deployment's image digest, tags and task protection.
+//! Handles the requests that an agent makes for its tasks: secrets, credentials, the deployment's image digest, tags and task protection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ async fn values(
         ),
         None => {
             return Err(Failure::Permanent(
-                "this node does not know the request; upgrade it".into(),
+                "this node does not support the agent's request; upgrade the node".into(),
             ));
         }
     };
@@ -141,7 +141,8 @@ fn secrets(
     features.secrets.iter().map(resolve).collect()
 }
 
-/// What the agent needs to pull a container's image. A state that has the task has every push that came before its launch.
+/// The values that the agent needs to pull a container's image. A state that contains the task also contains every image pushed
+/// before its launch.
 fn image(
     dispatcher: &Dispatcher,
     state: &State,

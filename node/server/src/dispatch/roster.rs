@@ -10,7 +10,7 @@ use quorate_core::Change;
 use quorate_core::ids::{InstanceId, TaskId};
 use tokio::sync::Notify;
 
-/// Touched tasks remembered for one conversation; beyond that looking at all tasks of the instance is cheaper.
+/// The most changed tasks that are remembered for one conversation. Beyond this, checking all tasks of the instance is cheaper.
 const TASKS_NOTED: usize = 1000;
 
 /// What changed for one conversation.
@@ -18,11 +18,11 @@ const TASKS_NOTED: usize = 1000;
 pub(super) struct PendingChanges {
     /// The changes are unknown: check everything.
     pub(super) everything: bool,
-    /// The instance itself.
+    /// Whether the instance itself changed.
     pub(super) instance: bool,
-    /// The members of the control plane.
+    /// Whether the members of the control plane changed.
     pub(super) nodes: bool,
-    /// Tasks of the instance.
+    /// The instance's tasks that changed.
     pub(super) tasks: BTreeSet<TaskId>,
 }
 
@@ -42,25 +42,25 @@ pub(super) struct Roster(Arc<Mutex<BTreeMap<InstanceId, Vec<Arc<Mailbox>>>>>);
 
 #[derive(Default)]
 struct Mailbox {
-    news: Mutex<PendingChanges>,
-    came: Notify,
+    pending_changes: Mutex<PendingChanges>,
+    changed: Notify,
 }
 
 impl Mailbox {
     fn put(&self, write: impl FnOnce(&mut PendingChanges)) {
-        write(&mut self.news.lock());
-        self.came.notify_one();
+        write(&mut self.pending_changes.lock());
+        self.changed.notify_one();
     }
 }
 
 impl Roster {
-    /// Enters a conversation with the agent of `instance`; it leaves with the value that is returned.
-    pub(super) fn enter(&self, instance: InstanceId) -> Entered {
+    /// Adds a conversation with the agent of `instance`. Dropping the returned value removes it.
+    pub(super) fn enter(&self, instance: InstanceId) -> RosterEntry {
         let mailbox = Arc::new(Mailbox::default());
         let mut list = self.0.lock();
         list.entry(instance).or_default().push(Arc::clone(&mailbox));
         metrics::gauge!("quorate_agents_connected").increment(1.0);
-        Entered {
+        RosterEntry {
             roster: self.clone(),
             instance,
             mailbox,
@@ -77,14 +77,20 @@ impl Roster {
                 Change::Task { task, instance } => {
                     at(instance)
                         .filter(|_| needs_delivery(task))
-                        .for_each(|mailbox| mailbox.put(|news| news.note(*task)));
+                        .for_each(|mailbox| {
+                            mailbox.put(|pending_changes| pending_changes.note(*task))
+                        });
                 }
                 Change::Instance(instance) => {
-                    at(instance).for_each(|mailbox| mailbox.put(|news| news.instance = true));
+                    at(instance).for_each(|mailbox| {
+                        mailbox.put(|pending_changes| pending_changes.instance = true)
+                    });
                 }
                 Change::Node(_) => {
                     let all = list.values().flatten();
-                    all.for_each(|mailbox| mailbox.put(|news| news.nodes = true));
+                    all.for_each(|mailbox| {
+                        mailbox.put(|pending_changes| pending_changes.nodes = true)
+                    });
                 }
                 Change::Cluster(_)
                 | Change::Definition(_)
@@ -99,33 +105,33 @@ impl Roster {
     pub(super) fn notify_all(&self) {
         let list = self.0.lock();
         let all = list.values().flatten();
-        all.for_each(|mailbox| mailbox.put(|news| news.everything = true));
+        all.for_each(|mailbox| mailbox.put(|pending_changes| pending_changes.everything = true));
     }
 }
 
 /// A conversation's place in the roster.
-pub(super) struct Entered {
+pub(super) struct RosterEntry {
     roster: Roster,
     instance: InstanceId,
     mailbox: Arc<Mailbox>,
 }
 
-impl Entered {
+impl RosterEntry {
     /// Waits for changes, and takes all of them. Cancel-safe.
-    pub(super) async fn news(&self) -> PendingChanges {
+    pub(super) async fn pending_changes(&self) -> PendingChanges {
         loop {
-            self.mailbox.came.notified().await;
-            // `notify` holds this for a whole entry, so the end of a task and its replacement are taken together.
+            self.mailbox.changed.notified().await;
+            // `notify` holds this lock for a whole log entry, so the end of a task and its replacement are taken together.
             let _list = self.roster.0.lock();
-            let news = std::mem::take(&mut *self.mailbox.news.lock());
-            if news != PendingChanges::default() {
-                return news;
+            let pending_changes = std::mem::take(&mut *self.mailbox.pending_changes.lock());
+            if pending_changes != PendingChanges::default() {
+                return pending_changes;
             }
         }
     }
 }
 
-impl Drop for Entered {
+impl Drop for RosterEntry {
     fn drop(&mut self) {
         let mut list = self.roster.0.lock();
         if let Some(mailboxes) = list.get_mut(&self.instance) {
@@ -158,13 +164,17 @@ mod tests {
         let instance = Change::Instance(InstanceId::from_u128(1));
         let needs_delivery = |task: &TaskId| task.as_u128() != 10;
         roster.notify(&[task(9, 1), task(10, 1), instance], needs_delivery);
-        let news = mine.news().await;
-        let tasks: Vec<_> = news.tasks.iter().map(|id| id.as_u128()).collect();
+        let pending_changes = mine.pending_changes().await;
+        let tasks: Vec<_> = pending_changes
+            .tasks
+            .iter()
+            .map(|id| id.as_u128())
+            .collect();
         assert_eq!(
-            (tasks, news.instance, news.everything),
+            (tasks, pending_changes.instance, pending_changes.everything),
             (vec![7, 9], true, false)
         );
-        assert_eq!(other.news().await.tasks.len(), 1);
+        assert_eq!(other.pending_changes().await.tasks.len(), 1);
     }
 
     #[tokio::test]
@@ -173,9 +183,9 @@ mod tests {
         let mine = roster.enter(InstanceId::from_u128(1));
         let changes: Vec<_> = (0..=TASKS_NOTED as u128).map(|n| task(n, 1)).collect();
         roster.notify(&changes, |_| true);
-        assert!(mine.news().await.everything);
+        assert!(mine.pending_changes().await.everything);
         roster.notify_all();
-        assert!(mine.news().await.everything);
+        assert!(mine.pending_changes().await.everything);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! A registered agent's session: the full set first, then what changes; its reports into the log, each acknowledged once committed.
+//! A registered agent's session. The node first sends the full set of assignments, and then only changes. It commits the agent's
+//! reports to the Raft log, and then acknowledges them.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -21,13 +22,13 @@ use quorate_raft::ProposeError;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
 use tonic::{Status, Streaming};
 
-use super::delta::{Sent, Standing, delta, delta_of, standing};
+use super::delta::{Sent, SessionStatus, delta, delta_of, session_status};
 use super::endpoints::Subscription;
 use super::enrol::Enrolled;
 use super::messages::{Message, SILENCE, as_ms, line_allowance, nodes};
 use super::network::{DelayedStops, full_set_delay};
 use super::report_queue::{ReportCommitError, Reports, commit};
-use super::roster::{Entered, PendingChanges};
+use super::roster::{PendingChanges, RosterEntry};
 use super::submit::item;
 use super::{Dispatcher, assignment, claims, machine, requests};
 use crate::{entropy, heartbeats};
@@ -35,18 +36,18 @@ use crate::{entropy, heartbeats};
 /// The ordered messages to one agent.
 pub(super) type Outbox = tokio::sync::mpsc::Sender<Result<quorate_proto::agent::ToAgent, Status>>;
 
-/// Tasks in one command: with the limits of each part, a command stays far below what one proposal may have.
+/// The most tasks in one command. Each task's report is bounded, so a command stays far below the size limit of a proposal.
 const TASKS_PER_COMMAND: usize = 25;
 /// Requests of one agent that are handled at once. Further ones get a retry response.
 const REQUESTS_MAX: usize = 256;
 
 /// Why a session ends.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ending {
+pub(super) enum EndReason {
     #[error("this node is shutting down")]
-    Leaving,
+    ShuttingDown,
     #[error("the agent closed the stream")]
-    Parted,
+    StreamClosed,
     #[error("the agent stopped sending heartbeats")]
     Silent,
     #[error("the agent does not read its messages")]
@@ -55,8 +56,12 @@ pub(super) enum Ending {
     Superseded,
     #[error("this container instance was deregistered")]
     Gone,
-    #[error("this session counts as disconnected; register again")]
+    #[error("the cluster has marked this agent as disconnected, so the agent registers again")]
     Lapsed,
+    #[error(
+        "the cluster has reached the state version that this agent was waiting for, so the agent registers again"
+    )]
+    VersionReached,
     #[error("a report could not be committed: {0}")]
     Uncommitted(ProposeError),
     #[error("too many reports wait to be committed")]
@@ -69,16 +74,16 @@ pub(super) enum Ending {
 pub(super) struct Session {
     dispatcher: Arc<Dispatcher>,
     me: Enrolled,
-    say: Outbox,
-    entered: Entered,
+    outbox: Outbox,
+    roster_entry: RosterEntry,
     sent: Sent,
     nodes: Nodes,
     reports: Reports,
-    /// Of the ids under which reports are proposed.
+    /// Generates the request ids under which reports are proposed.
     mint: IdGenerator,
-    /// The last sign of life: a message from the agent, or its taking one that had to wait.
-    heard_at: Instant,
-    /// The interval that the agent was told.
+    /// When the agent last showed that it is alive, by sending a message or by reading from a full outbox.
+    last_seen_at: Instant,
+    /// The heartbeat interval that was sent to the agent.
     heartbeat: Duration,
     responses: FuturesUnordered<BoxFuture<'static, Response>>,
     /// The heartbeat's report that is being committed: the machine's health, its volumes, or a network check.
@@ -89,18 +94,18 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(dispatcher: Arc<Dispatcher>, me: Enrolled, say: Outbox) -> Self {
-        let entered = dispatcher.roster.enter(me.instance);
+    pub(super) fn new(dispatcher: Arc<Dispatcher>, me: Enrolled, outbox: Outbox) -> Self {
+        let roster_entry = dispatcher.roster.enter(me.instance);
         Self {
             dispatcher,
             me,
-            say,
-            entered,
+            outbox,
+            roster_entry,
             sent: Sent::default(),
             nodes: Nodes::default(),
             reports: Reports::default(),
             mint: entropy::mint(),
-            heard_at: Instant::now(),
+            last_seen_at: Instant::now(),
             heartbeat: heartbeats::SHORTEST,
             responses: FuturesUnordered::new(),
             health_update: Fuse::terminated(),
@@ -109,50 +114,50 @@ impl Session {
         }
     }
 
-    /// Talks and listens until there is a reason to end.
-    pub(super) async fn run(mut self, hear: &mut Streaming<FromAgent>) -> Ending {
+    /// Runs the session, and returns why it ended.
+    pub(super) async fn run(mut self, inbound: &mut Streaming<FromAgent>) -> EndReason {
         self.dispatcher.consensus.hear(&self.me.instance);
-        match self.talk(hear).await {
+        match self.serve(inbound).await {
             Err(ending) => ending,
             Ok(never) => match never {},
         }
     }
 
-    async fn talk(
+    async fn serve(
         &mut self,
-        hear: &mut Streaming<FromAgent>,
-    ) -> Result<std::convert::Infallible, Ending> {
+        inbound: &mut Streaming<FromAgent>,
+    ) -> Result<std::convert::Infallible, EndReason> {
         self.welcome().await?;
         if let Some(updates) = next_updates(&mut self.endpoints).await {
             self.send_updates(updates).await?;
         }
-        self.start_over().await?;
+        self.send_full_set().await?;
         // The futures that end a session are created once, not for every message.
-        let (dispatcher, say) = (Arc::clone(&self.dispatcher), self.say.clone());
-        let mut leaving = pin!(dispatcher.stop.cancelled());
-        let mut parting = pin!(say.closed());
-        let mut silence = pin!(sleep_until(self.heard_at + self.silence()));
+        let (dispatcher, outbox) = (Arc::clone(&self.dispatcher), self.outbox.clone());
+        let mut shutdown = pin!(dispatcher.stop.cancelled());
+        let mut closed = pin!(outbox.closed());
+        let mut silence = pin!(sleep_until(self.last_seen_at + self.silence()));
         loop {
             tokio::select! {
-                () = &mut leaving => return Err(Ending::Leaving),
-                () = &mut parting => return Err(Ending::Parted),
+                () = &mut shutdown => return Err(EndReason::ShuttingDown),
+                () = &mut closed => return Err(EndReason::StreamClosed),
                 () = &mut silence => {
                     silence.as_mut().reset(self.check_silence()?);
                 }
-                word = hear.message() => {
-                    self.take(word).await?;
+                message = inbound.message() => {
+                    self.handle_message(message).await?;
                 }
-                news = self.entered.news() => self.send_changes(news).await?,
+                pending_changes = self.roster_entry.pending_changes() => self.send_changes(pending_changes).await?,
                 Some(updates) = next_updates(&mut self.endpoints) => self.send_updates(updates).await?,
                 Some(tasks) = self.delayed_stops.due() => self.send_tasks(&dispatcher.consensus.state(), &tasks).await?,
                 committed = &mut self.reports.committing => self.committed(committed).await?,
-                Some(response) = self.responses.next() => self.say(response).await?,
+                Some(response) = self.responses.next() => self.send(response).await?,
                 () = &mut self.health_update => {}
             }
         }
     }
 
-    async fn welcome(&mut self) -> Result<(), Ending> {
+    async fn welcome(&mut self) -> Result<(), EndReason> {
         let state = self.dispatcher.consensus.state();
         self.subscribe(&state);
         self.nodes = nodes(&state);
@@ -180,10 +185,10 @@ impl Session {
                 .unwrap_or_default(),
         };
         tracing::info!(instance = %me.instance, cluster = %me.cluster, incarnation = me.incarnation, "agent registered");
-        self.say(welcome).await
+        self.send(welcome).await
     }
 
-    /// An instance gets the endpoint table while it has a subnet, even one that gives out no new addresses, and once it serves load balancers.
+    /// Subscribes to the endpoint table if the instance serves load balancers or has a subnet, even a subnet that gives out no new addresses.
     fn subscribe(&mut self, state: &State) {
         let needs_table = state.instance(&self.me.instance).is_some_and(|one| {
             one.network.is_some() || one.proxy.as_ref().is_some_and(|proxy| proxy.is_serving)
@@ -203,10 +208,10 @@ impl Session {
         }
     }
 
-    /// The full set, as if nothing had been said before.
-    async fn start_over(&mut self) -> Result<(), Ending> {
+    /// Sends the full set of assignments, regardless of what was sent before.
+    async fn send_full_set(&mut self) -> Result<(), EndReason> {
         let state = self.dispatcher.consensus.state();
-        stands(standing(&state, self.me.instance, self.me.session))?;
+        check_current(session_status(&state, self.me.instance, self.me.session))?;
         let delay = full_set_delay(
             &state,
             state.live_tasks_on(&self.me.instance),
@@ -225,46 +230,52 @@ impl Session {
             &all,
             self.me.accepts_pieces,
         ) {
-            self.say(piece).await?;
+            self.send(piece).await?;
         }
         Ok(())
     }
 
-    async fn send_changes(&mut self, mut news: PendingChanges) -> Result<(), Ending> {
-        if news.everything {
-            self.start_over().await?;
+    async fn send_changes(&mut self, mut pending_changes: PendingChanges) -> Result<(), EndReason> {
+        if pending_changes.everything {
+            self.send_full_set().await?;
         }
         let state = self.dispatcher.consensus.state();
-        if news.instance || news.everything {
+        if pending_changes.instance || pending_changes.everything {
             self.subscribe(&state);
-            stands(standing(&state, self.me.instance, self.me.session))?;
+            check_current(session_status(&state, self.me.instance, self.me.session))?;
             self.send_challenges(&state).await?;
         }
-        if (news.everything || news.nodes) && nodes(&state) != self.nodes {
+        if (pending_changes.everything || pending_changes.nodes) && nodes(&state) != self.nodes {
             self.nodes = nodes(&state);
-            self.say(self.nodes.clone()).await?;
+            self.send(self.nodes.clone()).await?;
         }
-        self.delayed_stops.take_from(&state, &mut news.tasks);
-        self.send_tasks(&state, &news.tasks).await
+        self.delayed_stops
+            .take_from(&state, &mut pending_changes.tasks);
+        self.send_tasks(&state, &pending_changes.tasks).await
     }
 
-    /// A rival changes the instance with each of its attempts, so a challenge is repeated until its answer is recorded.
-    async fn send_challenges(&mut self, state: &State) -> Result<(), Ending> {
+    /// Sends the open challenges of rival agents. Each attempt of a rival changes the instance, so a challenge is repeated until
+    /// its answer is recorded.
+    async fn send_challenges(&mut self, state: &State) -> Result<(), EndReason> {
         let claim_ids = claims::challenges(state, self.me.instance);
         if claim_ids.is_empty() {
             return Ok(());
         }
-        self.say(Challenge { claim_ids }).await
+        self.send(Challenge { claim_ids }).await
     }
 
-    async fn send_updates(&mut self, updates: Vec<TableUpdate>) -> Result<(), Ending> {
+    async fn send_updates(&mut self, updates: Vec<TableUpdate>) -> Result<(), EndReason> {
         for update in updates {
-            self.say(update).await?;
+            self.send(update).await?;
         }
         Ok(())
     }
 
-    async fn send_tasks(&mut self, state: &State, tasks: &BTreeSet<TaskId>) -> Result<(), Ending> {
+    async fn send_tasks(
+        &mut self,
+        state: &State,
+        tasks: &BTreeSet<TaskId>,
+    ) -> Result<(), EndReason> {
         let changed = delta_of(state, self.me.instance, &self.sent, tasks);
         self.sent.note(&changed);
         for delta in assignment::deltas(
@@ -273,25 +284,28 @@ impl Session {
             &changed,
             self.me.accepts_pieces,
         ) {
-            self.say(delta).await?;
+            self.send(delta).await?;
         }
         Ok(())
     }
 
-    async fn take(&mut self, word: Result<Option<FromAgent>, Status>) -> Result<(), Ending> {
-        let Ok(Some(word)) = word else {
-            return Err(Ending::Parted);
+    async fn handle_message(
+        &mut self,
+        message: Result<Option<FromAgent>, Status>,
+    ) -> Result<(), EndReason> {
+        let Ok(Some(message)) = message else {
+            return Err(EndReason::StreamClosed);
         };
         self.note_sign_of_life();
-        match word.body {
-            Some(from_agent::Body::Request(request)) => self.take_request(request).await,
-            Some(from_agent::Body::Heartbeat(heartbeat)) => self.take_heartbeat(heartbeat).await,
+        match message.body {
+            Some(from_agent::Body::Request(request)) => self.handle_request(request).await,
+            Some(from_agent::Body::Heartbeat(heartbeat)) => self.handle_heartbeat(heartbeat).await,
             Some(from_agent::Body::Report(report)) => {
                 metrics::counter!("quorate_agent_reports_total").increment(1);
-                self.take_report(report).await
+                self.handle_report(report).await
             }
             Some(from_agent::Body::Register(_)) => {
-                Err(Ending::Invalid("Register was sent twice".into()))
+                Err(EndReason::Invalid("Register was sent twice".into()))
             }
             // An unknown message of a newer agent, which must work without a response to it.
             None => Ok(()),
@@ -303,13 +317,14 @@ impl Session {
         SILENCE.max(heartbeats::silence(self.heartbeat))
     }
 
-    /// When to check again. While an agent on a slow line uses its allowance, the leader is told that the agent is there.
-    fn check_silence(&self) -> Result<Instant, Ending> {
+    /// Ends the session if the agent has been silent for too long, or returns when to check again. While an agent on a slow link
+    /// is within its extra allowance, it is reported to the leader as alive.
+    fn check_silence(&self) -> Result<Instant, EndReason> {
         let now = Instant::now();
-        let due = self.heard_at + self.silence();
+        let due = self.last_seen_at + self.silence();
         let last = due + line_allowance(self.me.round_trip_ms);
         if now >= last {
-            return Err(Ending::Silent);
+            return Err(EndReason::Silent);
         }
         if now < due {
             return Ok(due);
@@ -320,7 +335,7 @@ impl Session {
         Ok(last.min(now + SILENCE))
     }
 
-    /// Zero for an agent that does not store it.
+    /// The cluster's time for the agent to store. It is zero for an agent that does not store it.
     fn cluster_time_ms(&self) -> u64 {
         match self.me.has_claim {
             true => self.dispatcher.consensus.clock().wall().0,
@@ -328,7 +343,7 @@ impl Session {
         }
     }
 
-    /// A reply with the fleet's interval, if that has become longer than the agent's.
+    /// A heartbeat reply. It carries the fleet's heartbeat interval if that is now longer than the agent's interval.
     fn slow_down(&mut self) -> Heartbeat {
         let (mut reply, latest) = (Heartbeat::default(), self.dispatcher.heartbeat.latest());
         if latest > self.heartbeat {
@@ -339,12 +354,12 @@ impl Session {
     }
 
     fn note_sign_of_life(&mut self) {
-        self.heard_at = Instant::now();
+        self.last_seen_at = Instant::now();
         self.dispatcher.consensus.hear(&self.me.instance);
     }
 
     /// Records what the heartbeat reports, and answers it.
-    async fn take_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), Ending> {
+    async fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), EndReason> {
         let state = self.dispatcher.consensus.state();
         let (id, me) = (self.me.instance, (self.me.instance, self.me.session));
         self.me.round_trip_ms = heartbeat.round_trip_ms;
@@ -386,14 +401,14 @@ impl Session {
             .awaited_version
             .is_some_and(|it| state.version() >= it)
         {
-            return Err(Ending::Lapsed);
+            return Err(EndReason::VersionReached);
         }
         metrics::counter!("quorate_agent_heartbeats_total").increment(1);
         if self.reports.acknowledged < self.reports.committed {
             self.acknowledge().await?;
         }
         let reply = self.slow_down();
-        self.say(Heartbeat {
+        self.send(Heartbeat {
             sent_ms: heartbeat.sent_ms,
             cluster_time_ms: self.cluster_time_ms(),
             hook,
@@ -435,7 +450,7 @@ impl Session {
         }
     }
 
-    async fn take_request(&mut self, request: Request) -> Result<(), Ending> {
+    async fn handle_request(&mut self, request: Request) -> Result<(), EndReason> {
         if self.responses.len() >= REQUESTS_MAX {
             let busy = Response {
                 id: request.id,
@@ -443,14 +458,14 @@ impl Session {
                 retry: true,
                 ..Response::default()
             };
-            return self.say(busy).await;
+            return self.send(busy).await;
         }
         let response = requests::respond(Arc::clone(&self.dispatcher), self.me.clone(), request);
         self.responses.push(response.boxed());
         Ok(())
     }
 
-    async fn take_report(&mut self, report: Report) -> Result<(), Ending> {
+    async fn handle_report(&mut self, report: Report) -> Result<(), EndReason> {
         if report.seq <= self.reports.committed {
             return self.acknowledge().await;
         }
@@ -458,8 +473,8 @@ impl Session {
         self.commit_next().await
     }
 
-    /// Begins to commit what waits, unless something is being committed.
-    async fn commit_next(&mut self) -> Result<(), Ending> {
+    /// Starts to commit the waiting reports, unless a batch is already in flight.
+    async fn commit_next(&mut self) -> Result<(), EndReason> {
         while self.reports.committing.is_terminated() {
             let Some(tasks) = self.reports.take_waiting() else {
                 return Ok(());
@@ -484,46 +499,51 @@ impl Session {
         Ok(())
     }
 
-    async fn committed(&mut self, committed: Result<(), ReportCommitError>) -> Result<(), Ending> {
+    async fn committed(
+        &mut self,
+        committed: Result<(), ReportCommitError>,
+    ) -> Result<(), EndReason> {
         match committed {
             Ok(()) => {
                 self.settled().await?;
                 self.commit_next().await
             }
-            Err(ReportCommitError::RetryReason(error)) => Err(Ending::Uncommitted(error)),
-            Err(ReportCommitError::Rejected(Rejection::StaleSession(_))) => Err(Ending::Superseded),
+            Err(ReportCommitError::RetryReason(error)) => Err(EndReason::Uncommitted(error)),
+            Err(ReportCommitError::Rejected(Rejection::StaleSession(_))) => {
+                Err(EndReason::Superseded)
+            }
             Err(ReportCommitError::Rejected(
                 Rejection::InstanceInactive(_) | Rejection::InstanceNotFound(_),
-            )) => Err(Ending::Gone),
+            )) => Err(EndReason::Gone),
             Err(ReportCommitError::Rejected(other)) => {
                 unreachable!("Observe is not rejected with {other:?}")
             }
         }
     }
 
-    /// The reports in flight are committed. An agent that waits for that is notified now, and others with their next heartbeat: a separate message
-    /// costs both ends a dozen wake-ups.
-    async fn settled(&mut self) -> Result<(), Ending> {
+    /// Marks the batch in flight as committed. An agent that awaits the acknowledgement gets it now. Other agents get it with
+    /// their next heartbeat, because a separate message costs both ends a dozen wake-ups.
+    async fn settled(&mut self) -> Result<(), EndReason> {
         let reports = &mut self.reports;
-        reports.committed = reports.underway;
+        reports.committed = reports.in_flight;
         if reports.acknowledged < reports.awaited && reports.awaited <= reports.committed {
             self.acknowledge().await?;
         }
         Ok(())
     }
 
-    async fn acknowledge(&mut self) -> Result<(), Ending> {
+    async fn acknowledge(&mut self) -> Result<(), EndReason> {
         let seq = self.reports.committed;
         self.reports.acknowledged = seq;
-        self.say(Ack { seq }).await
+        self.send(Ack { seq }).await
     }
 
-    async fn say(&mut self, word: impl Into<Message>) -> Result<(), Ending> {
-        let Message(word) = word.into();
-        let has_to_wait = self.say.capacity() == 0;
+    async fn send(&mut self, message: impl Into<Message>) -> Result<(), EndReason> {
+        let Message(message) = message.into();
+        let has_to_wait = self.outbox.capacity() == 0;
         match timeout(
             SILENCE + line_allowance(self.me.round_trip_ms),
-            self.say.send(Ok(word)),
+            self.outbox.send(Ok(message)),
         )
         .await
         {
@@ -533,8 +553,8 @@ impl Session {
                 }
                 Ok(())
             }
-            Ok(Err(_)) => Err(Ending::Parted),
-            Err(_) => Err(Ending::Stuck),
+            Ok(Err(_)) => Err(EndReason::StreamClosed),
+            Err(_) => Err(EndReason::Stuck),
         }
     }
 }
@@ -543,11 +563,11 @@ async fn next_updates(endpoints: &mut Option<Subscription>) -> Option<Vec<TableU
     Some(endpoints.as_mut()?.next().await)
 }
 
-fn stands(standing: Standing) -> Result<(), Ending> {
-    match standing {
-        Standing::Current => Ok(()),
-        Standing::Superseded => Err(Ending::Superseded),
-        Standing::Lapsed => Err(Ending::Lapsed),
-        Standing::Gone => Err(Ending::Gone),
+fn check_current(session_status: SessionStatus) -> Result<(), EndReason> {
+    match session_status {
+        SessionStatus::Current => Ok(()),
+        SessionStatus::Superseded => Err(EndReason::Superseded),
+        SessionStatus::Lapsed => Err(EndReason::Lapsed),
+        SessionStatus::Gone => Err(EndReason::Gone),
     }
 }

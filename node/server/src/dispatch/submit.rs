@@ -8,16 +8,16 @@ use tokio::time::{Instant, sleep};
 
 use crate::entropy;
 
-/// Pause where the leader has as much to write as it takes: agents are many, and in no hurry.
+/// The pause before a retry when the leader is overloaded. There are many agents, and their commands are not urgent.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(200);
 
-/// What came of a command, and the index of its entry.
+/// A command's outcome, and the index of its log entry.
 pub(super) struct Settled {
     pub(super) index: u64,
     pub(super) outcome: Outcome,
 }
 
-/// The command under a request id of its own.
+/// Wraps the command with a new request id.
 pub(super) fn item(command: Command) -> Item {
     Item {
         request: entropy::mint().request(),
@@ -26,7 +26,7 @@ pub(super) fn item(command: Command) -> Item {
     }
 }
 
-/// Submits `item` until `deadline`, under one request id however often.
+/// Submits `item`, and retries until `deadline`. Every attempt has the same request id, so retries are idempotent.
 pub(super) async fn submit(
     consensus: &Consensus,
     item: Item,

@@ -1,4 +1,5 @@
-//! What needs attention, as a response and as a metric. The list itself is made in `quorate_api::attention`.
+//! Serves the list of problems that need an operator's attention, as an API response and as a metric. `quorate_api::attention`
+//! builds the list.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Executor, Request, Response, nodes};
 
-/// Each count asks every node and reads every service and instance.
+/// How often the metric is updated. Each update asks every node, and reads every service and instance.
 const COUNT_EVERY: Duration = Duration::from_secs(15);
 
 impl Executor {
@@ -31,7 +32,7 @@ impl Executor {
         self.expensive_read(operation, read, request, input).await
     }
 
-    /// The whole list.
+    /// Lists everything that needs attention now.
     pub(crate) async fn attention(&self) -> Option<Vec<attention::Item>> {
         let (nodes, this) = (
             nodes::reports(self, Instant::now() + COUNT_EVERY).await,

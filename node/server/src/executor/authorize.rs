@@ -22,7 +22,7 @@ impl Executor {
         handler(&self.context(&state, operation, request), input)
     }
 
-    /// A read is decided on the present state and time, whichever moment it looks at.
+    /// Authorizes a read. The decision uses the current state and time, even for a point-in-time read.
     pub(super) fn authorize_read(
         &self,
         state: &State,
@@ -46,7 +46,7 @@ impl Executor {
         Ok(())
     }
 
-    /// For a call that was allowed, and whose launch is not.
+    /// Audits a call that was itself allowed, but was denied the launch of its tasks.
     pub(super) fn record_denial(
         &self,
         cx: &Context<'_>,
@@ -67,7 +67,7 @@ impl Executor {
         }
     }
 
-    /// An allowed call is recorded only on its first try.
+    /// Authorizes and audits a call. A denial is always recorded. An allowed call is recorded only on its first try.
     pub(super) fn authorize(
         &self,
         cx: &Context<'_>,

@@ -43,15 +43,15 @@ const EXPENSIVE_READS_MAX: usize = 2;
 /// A call with its input, its caller and its deadline.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Equal ids are carried out once.
+    /// The idempotency key: requests with the same id take effect once.
     pub id: RequestId,
     /// The input, which the listener has checked.
     pub body: Bytes,
     /// The caller.
     pub caller: Caller,
-    /// The moment that a read looks at; `None`: now.
+    /// The point in time to read at. `None` reads the current state.
     pub at: Option<At>,
-    /// Nothing is waited for beyond it.
+    /// When the request times out.
     pub deadline: Instant,
 }
 
@@ -65,12 +65,12 @@ impl Request {
     }
 }
 
-/// What an operation shows, and from when.
+/// An operation's output.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// The output, as JSON.
     pub body: Bytes,
-    /// The place in the log of the state that it shows; nothing where it shows none.
+    /// The log index of the state that the output shows. `None` if the output does not come from the replicated state.
     pub index: Option<u64>,
 }
 
@@ -90,10 +90,10 @@ impl Response {
 /// Why a write has no answer yet. The same request may be tried again, here or elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RetryReason {
-    /// This node cannot decide it, and nothing was changed.
+    /// This node is not the leader. Nothing was changed.
     #[error("this node does not lead")]
     NotLeader,
-    /// It may or may not have been carried out.
+    /// The write may or may not have taken effect.
     #[error("the outcome is unknown")]
     Unknown,
 }
@@ -108,7 +108,7 @@ pub struct Executor {
     policy: Policy,
     /// Limits concurrent expensive reads.
     turns: Arc<Semaphore>,
-    /// The last term in which this node led and was sure to hold all that was acknowledged before.
+    /// The last term in which this node, as leader, confirmed that it had applied all acknowledged writes.
     caught_up_term: Arc<AtomicU64>,
     rights: Arc<RightsCache>,
     checked_rows: Arc<quorate_api::attention::rows::Checked>,
@@ -119,7 +119,7 @@ pub struct Executor {
     exclusive_write: Arc<Mutex<bool>>,
     /// Held while a digest for `ListNodes` is computed.
     digest_turn: Arc<Mutex<()>>,
-    /// For `ListNodes`. The task that makes backups writes it.
+    /// The status of scheduled backups, for `ListNodes`. The backup task writes it.
     pub(crate) backup_status: watch::Sender<Option<BackupStatus>>,
 }
 
@@ -165,7 +165,7 @@ impl Executor {
         self.security.get()
     }
 
-    /// Where and whose this control plane is.
+    /// The control plane's region and account.
     pub(crate) fn arn_scope(&self) -> &Arc<ArnScope> {
         &self.arn_scope
     }
@@ -188,7 +188,7 @@ impl Executor {
                 let body = read(&self.context(&state, operation, request), input)?;
                 Ok(Response::of(&state, body))
             }
-            // A state of the past has to be made again.
+            // A point-in-time read is expensive, because the past state has to be rebuilt.
             Handler::Read(read) | Handler::ExpensiveRead(read) => {
                 self.expensive_read(operation, read, request, input).await
             }
@@ -219,7 +219,7 @@ impl Executor {
         }
     }
 
-    /// The same for an answer that may take seconds of CPU: on a blocking thread, and few at once.
+    /// Runs a read that may take seconds of CPU on a blocking thread. Few such reads run at once.
     async fn expensive_read(
         &self,
         operation: &'static Operation,
@@ -323,7 +323,7 @@ impl Executor {
                 **is_unknown = !matches!(executed, Ok(_) | Err(PlanError::Rejected(_)));
             });
             match executed {
-                // The state that it was built on has changed, so it is rebuilt.
+                // The state that the command was built on has changed, so build it again.
                 Err(PlanError::Rejected(
                     Rejection::ServiceMoved(_)
                     | Rejection::Transaction(TransactionError::Conflict(_)),
@@ -344,8 +344,8 @@ impl Executor {
         }
     }
 
-    /// Two writes that each leave an administrator could together leave none, so they are decided one after the other. So are the calls of
-    /// an operation that [`Operation::is_serialized`].
+    /// Takes the lock for writes that must run one at a time. Two writes that each leave an administrator could together leave
+    /// none. Operations with [`Operation::is_serialized`] take the lock too.
     async fn exclude_conflicting_writes(
         &self,
         operation: &Operation,
@@ -397,7 +397,7 @@ impl Executor {
         Arc::clone(&self.keychain)
     }
 
-    /// For the node's own work: the caller has no rights.
+    /// Runs the node's own `work` in a context whose caller has no permissions.
     pub(crate) fn with_context<T>(&self, state: &State, work: impl FnOnce(&Context<'_>) -> T) -> T {
         work(&self.context_of(state, &Caller::default()))
     }
@@ -422,7 +422,7 @@ impl Executor {
         }
     }
 
-    /// Sees to it, once in each term, that this leader's state holds all that was acknowledged before the term. Gives the term.
+    /// Ensures, once per term, that this leader has applied every write acknowledged in earlier terms. Returns the term.
     async fn catch_up(&self, deadline: Instant) -> Result<u64, RetryReason> {
         let term = self.consensus.leadership().borrow().term;
         if self.caught_up_term.load(Ordering::Acquire) < term {
@@ -433,7 +433,7 @@ impl Executor {
         Ok(term)
     }
 
-    /// Makes sure that the cluster still follows this node in `term`. A barrier alone does not say so: any node may pass one.
+    /// Confirms that this node still leads in `term`. A read barrier alone does not prove that, because followers pass barriers too.
     async fn confirm(&self, term: u64, deadline: Instant) -> Result<(), RetryReason> {
         let passed = self.consensus.barrier(deadline).await.is_ok();
         let now = self.consensus.leadership().borrow().clone();
@@ -444,7 +444,7 @@ impl Executor {
         }
     }
 
-    /// Validates the request. One that was already executed is not validated again, because the state has changed since.
+    /// Validates and authorizes the request. A request that was already executed is not validated again, because the state has changed since.
     fn intent(
         &self,
         operation: &Operation,
@@ -457,7 +457,7 @@ impl Executor {
         let cx = self.context(&state, operation, request);
         if let Some(reply) = state.remembered(request.id) {
             let reply = reply.clone();
-            // Whose answer got lost hears all of it again.
+            // A retry after a lost response must get the failures too.
             let failures = match operation.name {
                 "RunTask" | "StartTask" => ecs::failures_again(&cx, input)?,
                 _ => Vec::new(),
@@ -537,7 +537,7 @@ impl Executor {
     }
 }
 
-/// The state that a call looks at: this node's, as it is or as it was.
+/// The state that a call reads: this node's current state, or its past state at `at`.
 fn state_at(consensus: &Consensus, at: Option<At>) -> Result<Arc<State>, Exception> {
     let newest = consensus.state();
     match at {

@@ -1,5 +1,5 @@
-//! ListNodes. Each node reports its own status, and one that cannot be reached is listed as such. It needs no leader, because it is used when there
-//! is none.
+//! Implements `ListNodes`. Each node reports its own status, and a node that does not respond is listed as unreachable. The
+//! operation needs no leader, because operators use it when there is none.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Executor;
 
-/// A node that takes longer to say how it is counts as unreachable: people are waiting.
+/// A node that takes longer to report its status counts as unreachable. The timeout is short, because a person is waiting.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A digest that takes longer is left out, so that a node with a large state still answers in time.
 const DIGEST_WAIT: Duration = Duration::from_secs(1);
@@ -35,9 +35,9 @@ pub(crate) async fn list(executor: &Executor, without_digest: bool, deadline: In
     let nodes = nodes
         .into_iter()
         .zip(issues)
-        .map(|((member, said), issues)| {
+        .map(|((member, reported), issues)| {
             let votes = voters.contains(&member.node);
-            node(member, votes, said, issues)
+            node(member, votes, reported, issues)
         });
     let mut nodes: Vec<admin::Node> = nodes.collect();
     let leaders = nodes.iter().filter(|node| node.has_role("LEADER"));
@@ -74,18 +74,21 @@ pub(super) async fn reports(executor: &Executor, deadline: Instant) -> Vec<NodeR
     nodes.into_iter().zip(issues).map(report).collect()
 }
 
-/// What makes each node a bad leader. All were asked at one moment.
+/// The problems that make each node unfit to lead. All statuses must have been requested at the same time.
 fn issues(executor: &Executor, nodes: &[(Member, Option<StatusReply>)]) -> Vec<Vec<String>> {
-    let all: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| health(said)).collect();
+    let all: Vec<NodeHealth> = nodes
+        .iter()
+        .filter_map(|(_, reported)| health(reported))
+        .collect();
     let voters = executor.consensus.status().voters.len();
-    let of = |(_, said): &(Member, _)| {
-        let issues = health(said).map(|own| health_issues(&own, &all, voters));
+    let of = |(_, reported): &(Member, _)| {
+        let issues = health(reported).map(|own| health_issues(&own, &all, voters));
         issues.iter().flatten().map(ToString::to_string).collect()
     };
     nodes.iter().map(of).collect()
 }
 
-/// All members by id, with what each says of itself.
+/// Asks every member for its status. The result is sorted by node id.
 pub(crate) async fn ask_all(
     executor: &Executor,
     request: StatusRequest,
@@ -95,20 +98,20 @@ pub(crate) async fn ask_all(
     let consensus = &executor.consensus;
     let status = consensus.status();
     let asked = status.members.into_iter().map(async |member| {
-        let said = if member.node == status.node {
-            Some(here(executor, request).await)
+        let reported = if member.node == status.node {
+            Some(own_status(executor, request).await)
         } else {
             ask(consensus, &member, request, deadline).await
         };
-        (member, said)
+        (member, reported)
     });
     let mut nodes = join_all(asked).await;
     nodes.sort_by_key(|(member, _)| member.node);
     nodes
 }
 
-/// What this node says of itself.
-pub(crate) async fn here(executor: &Executor, request: StatusRequest) -> StatusReply {
+/// This node's own status.
+pub(crate) async fn own_status(executor: &Executor, request: StatusRequest) -> StatusReply {
     let (consensus, security) = (&executor.consensus, executor.security());
     let (status, state) = (consensus.status(), consensus.state());
     let applied_index = state.applied_index();
@@ -175,7 +178,8 @@ fn disk_space(directory: std::path::PathBuf) -> Option<(u64, u64)> {
     Some((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
 }
 
-/// `compute` keeps the turn until its thread ends, so callers that give up do not start one computation each.
+/// Computes a digest, or gives up after [`DIGEST_WAIT`]. `compute` holds the lock until its thread ends, so callers that give up
+/// do not each start a computation.
 async fn digest_in_time<F: Future<Output = io::Result<String>>>(
     turn: &Arc<Mutex<()>>,
     compute: impl FnOnce(OwnedMutexGuard<()>) -> F,
@@ -193,19 +197,19 @@ async fn ask(
     let mut client = RelayClient::new(consensus.channel(member));
     let reply = timeout_at(deadline, client.status(request)).await;
     let reply = reply.ok()?.ok()?.into_inner();
-    // Another node may have the address now; after a recovery even one of the same id, which leads another cluster.
+    // Another node may have the address now. After a recovery, it may even have the same id and lead another cluster.
     let is_ours = reply.cluster_id.is_empty() || reply.cluster_id == consensus.cluster_id();
     (is_ours && reply.node == member.node.0).then_some(reply)
 }
 
-/// How a node is, by what it says; programs of before there was such a thing do not say what time it is.
-fn health(said: &Option<StatusReply>) -> Option<NodeHealth> {
-    let said = said.as_ref().filter(|said| said.wall_ms > 0)?;
+/// A node's health, from its status. Returns `None` for older releases, which do not report their clock.
+fn health(reported: &Option<StatusReply>) -> Option<NodeHealth> {
+    let reported = reported.as_ref().filter(|reported| reported.wall_ms > 0)?;
     Some(NodeHealth {
-        node: NodeId(said.node),
-        has_slow_disk: said.has_slow_disk,
-        clock_ms: said.wall_ms.cast_signed(),
-        log_end: said.last_index,
+        node: NodeId(reported.node),
+        has_slow_disk: reported.has_slow_disk,
+        clock_ms: reported.wall_ms.cast_signed(),
+        log_end: reported.last_index,
     })
 }
 

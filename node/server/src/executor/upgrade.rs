@@ -1,5 +1,5 @@
-//! DescribeUpgrade: the version that each node runs, and the steps of an upgrade. Each node reports its own; for one that does not answer, its stored
-//! record is used. It needs no leader.
+//! Implements `DescribeUpgrade`: the version that each node runs, and the steps of an upgrade. Each node reports its own version.
+//! If a node does not respond, its stored record is used. The operation needs no leader.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn agents(state: &State) -> Vec<admin::AgentVersion> {
     versions.into_values().collect()
 }
 
-/// DescribeUpgrade.
+/// Builds the response to `DescribeUpgrade`.
 pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> Bytes {
     let consensus = &executor.consensus;
     let state = consensus.state();
@@ -52,14 +52,16 @@ pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> B
     .await
     .into_iter();
     let members: Vec<Runs> = asked
-        .map(|(member, said)| {
+        .map(|(member, reported)| {
             let record = state.node(member.node);
             let recorded = record.map(|record| (record.version.clone(), record.state_version));
-            let is_leader = said.as_ref().is_some_and(|said| said.role == "LEADER");
-            let is_reachable = said.is_some();
-            let runs = said.map(|said| {
-                let knows = StateVersion(said.state_version).max(StateVersion::FIRST);
-                (said.version, knows)
+            let is_leader = reported
+                .as_ref()
+                .is_some_and(|reported| reported.role == "LEADER");
+            let is_reachable = reported.is_some();
+            let runs = reported.map(|reported| {
+                let knows = StateVersion(reported.state_version).max(StateVersion::FIRST);
+                (reported.version, knows)
             });
             let (program, knows) = runs.or(recorded).unzip();
             Runs {

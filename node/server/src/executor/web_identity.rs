@@ -10,7 +10,7 @@ use super::{Executor, Request};
 use crate::security::AuditRecord;
 
 impl Executor {
-    /// The caller has waited for a barrier.
+    /// Exchanges an identity token for a role's credentials. The caller must have waited for a read barrier.
     pub(crate) async fn assume_role_with_web_identity(
         &self,
         operation: &Operation,
@@ -51,7 +51,7 @@ impl Executor {
             security.audit.record(AuditRecord {
                 request_id: &uuid::Uuid::from_u128(request.id.as_u128()).to_string(),
                 principal: principal.as_deref(),
-                // Denials are limited by key, and anyone can get tokens for many subjects.
+                // The audit log rate-limits denials per access key. All subjects share one key here, because anyone can get tokens for many subjects.
                 access_key_id: Some("web-identity"),
                 source: request.caller.context.source_ip,
                 action: ACTION,

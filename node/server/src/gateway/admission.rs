@@ -13,17 +13,17 @@ use super::WRITES;
 
 /// Concurrent calls: all the writes that two other nodes admit.
 const CALLS: usize = 2 * WRITES;
-/// Bytes of their bodies: half of what those of this node's own callers may have.
+/// The total size of the forwarded calls' bodies. It is half of the limit for this node's own callers.
 const BYTES: usize = 64 << 20;
 
-/// Room for calls of other nodes. Clones share it.
+/// Limits the number and total size of forwarded calls. Clones share the limit.
 #[derive(Clone)]
 pub(super) struct AdmissionLimit {
     calls: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
 }
 
-/// The permits of one call, until it is dropped.
+/// The permits that one call holds. Dropping them frees the capacity.
 pub(super) type Share = [OwnedSemaphorePermit; 2];
 
 impl Default for AdmissionLimit {
@@ -36,7 +36,8 @@ impl Default for AdmissionLimit {
 }
 
 impl AdmissionLimit {
-    /// Lets a call in, if there is room. Its body gets a buffer of its own: as it comes it is a part of a message, and would keep all of that.
+    /// Admits a call if there is capacity. The body is copied, because it is a slice of a larger message and would keep that
+    /// whole message in memory.
     pub(super) fn admit(&self, call: SubmitRequest) -> Option<(SubmitRequest, Share)> {
         let size = u32::try_from(call.body.len()).ok()?;
         let share = [
@@ -65,20 +66,20 @@ mod tests {
     fn bodies_are_let_in_until_there_is_no_room_for_more() {
         let admission = AdmissionLimit::default();
         let largest = call(Bytes::from(vec![b' '; MIB]));
-        let let_in: Vec<_> = (0..CALLS)
+        let admitted: Vec<_> = (0..CALLS)
             .map_while(|_| admission.admit(largest.clone()))
             .collect();
-        assert_eq!(let_in.len(), BYTES / MIB);
+        assert_eq!(admitted.len(), BYTES / MIB);
         let small = call(Bytes::from_static(b"{}"));
         assert!(admission.admit(small.clone()).is_none());
-        drop(let_in);
+        drop(admitted);
         assert!(admission.admit(small).is_some());
     }
 
     #[test]
     fn a_small_body_does_not_keep_the_message_that_it_came_in() {
         let message = Bytes::from(vec![b' '; MIB]);
-        let let_in = AdmissionLimit::default().admit(call(message.slice(..2)));
-        assert!(let_in.is_some_and(|(call, _)| call.body.len() == 2 && message.is_unique()));
+        let admitted = AdmissionLimit::default().admit(call(message.slice(..2)));
+        assert!(admitted.is_some_and(|(call, _)| call.body.len() == 2 && message.is_unique()));
     }
 }

@@ -13,24 +13,24 @@ use tokio::time::{Instant, timeout};
 
 use super::Gateway;
 
-/// Pieces between the writer and the connection; one is a block of up to 1 MiB.
+/// How many blocks are buffered between the writer and the connection. A block has up to 1 MiB.
 const PIECES: usize = 4;
-/// A reader who takes nothing for so long is gone, and holds up a thread no longer.
+/// A client that reads nothing for this long is dropped, which frees the writer's thread.
 const READER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A backup on its way.
+/// A backup that is being streamed.
 pub struct Saving {
-    /// Its bytes, in order. Verification detects an early end.
+    /// The backup's bytes, in order. Verifying the backup detects a stream that ended early.
     pub pieces: mpsc::Receiver<Bytes>,
-    /// The work behind it.
+    /// The future that encodes the backup. It must be polled for `pieces` to arrive.
     pub writing: BoxFuture<'static, ()>,
 }
 
 impl Gateway {
-    /// Begins a backup of all that was committed when the call began.
+    /// Starts a backup of everything that was committed when the call began.
     ///
     /// # Errors
-    /// If no leader confirms in time how far that is.
+    /// Fails if no leader confirms the commit index before `deadline`.
     pub async fn save(&self, deadline: Instant) -> Result<Saving, Exception> {
         self.barrier(deadline).await?;
         let (consensus, backup) = (self.consensus.clone(), self.consensus.backup());
@@ -46,7 +46,9 @@ impl Gateway {
                 .await;
             match written.flatten() {
                 Ok(digest) => tracing::info!(index, %digest, "backup sent"),
-                Err(error) => tracing::warn!(index, %error, "a backup was not sent to its end"),
+                Err(error) => {
+                    tracing::warn!(index, %error, "a backup could not be sent completely")
+                }
             }
         };
         Ok(Saving {
@@ -56,7 +58,7 @@ impl Gateway {
     }
 }
 
-/// The way from a thread that writes to those who read.
+/// Lets a blocking thread write to an async channel.
 struct Pipe {
     send: mpsc::Sender<Bytes>,
     runtime: Handle,

@@ -1,5 +1,5 @@
-//! What crosses the boundary between a listener and the control plane: a [`Call`] goes in, an [`Answer`] comes out.
-//! Nothing here knows HTTP, signatures or Raft.
+//! The interface between a listener and the gateway: a [`Call`] is the request, and an [`Answer`] is the response.
+//! These types are independent of HTTP, signatures and Raft.
 
 use bytes::Bytes;
 
@@ -25,7 +25,7 @@ pub struct Call {
     pub request_id: String,
     /// The principal that signed the call.
     pub principal: Principal,
-    /// The moment that it looks at, for calls that read; `None`: now.
+    /// For reads, the point in time to read at. `None` reads the current state.
     pub at: Option<At>,
     /// When the caller gets a timeout. Everything that is awaited for this call ends by then.
     pub deadline: Instant,
@@ -38,7 +38,7 @@ pub struct Answer {
     pub status: u16,
     /// A JSON object: the operation's output, or the exception.
     pub body: Bytes,
-    /// The place in the log of the state that a success shows.
+    /// The log index of the state that a successful response shows.
     pub index: Option<u64>,
 }
 

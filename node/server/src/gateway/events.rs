@@ -19,77 +19,81 @@ use tokio::time::{Instant, timeout};
 
 use super::Gateway;
 
-/// How often a reader without events gets its cursor. Otherwise the cursor of one with a narrow filter would expire.
+/// How often an idle reader is sent its current cursor. Otherwise a reader with a narrow filter would keep an old cursor, which
+/// would expire.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// A reader's request.
+/// A request for a stream of events.
 #[derive(Debug, Clone)]
-pub struct WatchAsk {
-    /// Where it begins.
+pub struct WatchRequest {
+    /// Where the stream starts.
     pub from: From,
     /// Events of this cluster only, by name or ARN.
     pub cluster: Option<String>,
     /// Events of this kind only.
     pub kind: Option<Kind>,
-    /// Whether it goes on with what comes, rather than end with what is there.
+    /// Whether the stream waits for new events. If false, it ends after the existing events.
     pub follows: bool,
-    /// Until when it waits for the beginning.
+    /// The deadline for opening the stream.
     pub deadline: Instant,
 }
 
 /// Where a reader begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum From {
-    /// With what comes next.
+    /// With the next new event.
     Now,
     /// With the oldest event that is kept.
     Kept,
-    /// Behind what it has heard.
+    /// After this cursor.
     Point(Point),
 }
 
-/// A reader's place in the stream.
+/// The state of one reader's stream.
 struct Watch {
     events: Events,
     end: watch::Receiver<Point>,
     arn_scope: Arc<ArnScope>,
     cluster: Option<ClusterName>,
     kind: Option<Kind>,
-    /// Behind what it was given.
+    /// The cursor after the last event that was delivered or filtered out.
     at: Point,
-    /// Where it ends; `None`: never.
+    /// The cursor at which the stream ends. `None` if it follows new events.
     until: Option<Point>,
-    /// The next items, each with the cursor after it.
+    /// The events that are fetched but not yet delivered, and the cursor after them.
     ahead: (VecDeque<Arc<SequencedEvent>>, Point),
     is_over: bool,
 }
 
 /// An item of the stream.
 #[derive(Debug)]
-pub enum Seen {
-    /// Nothing, so far: it is here, and may go on from here at another node.
+pub enum WatchItem {
+    /// The reader's current cursor, without an event. The reader can resume from it at any node.
     At(Point),
     /// An event.
     Event {
-        /// Its place.
+        /// The cursor after this event.
         point: Point,
-        /// Its kind.
+        /// The event's kind.
         kind: Kind,
         /// EventBridge's JSON, on one line.
         body: Bytes,
     },
-    /// The next events are no longer kept here. It is the last.
+    /// This node no longer has the next events. The stream ends after this item.
     Gap(Exception),
-    /// It has all that it asked for. It is the last.
+    /// All requested events were delivered. The stream ends after this item.
     End(Point),
 }
 
 impl Gateway {
-    /// Begins to tell what happens: first where that is.
+    /// Opens a stream of events. Its first item is the starting cursor.
     ///
     /// # Errors
-    /// If the cursor has expired on this node, or is not of this cluster.
-    pub async fn watch(&self, ask: WatchAsk) -> Result<BoxStream<'static, Seen>, Exception> {
+    /// Fails if the cursor has expired on this node, or is ahead of this cluster's log.
+    pub async fn watch(
+        &self,
+        ask: WatchRequest,
+    ) -> Result<BoxStream<'static, WatchItem>, Exception> {
         let arn_scope = self.executor.arn_scope();
         let cluster = ask.cluster.map(|text| arn_scope.parse_cluster(&text));
         let cluster = cluster.transpose();
@@ -123,32 +127,32 @@ impl Gateway {
             ahead: (VecDeque::new(), at),
             is_over: false,
         };
-        let first = futures::stream::iter([Seen::At(at)]);
-        Ok(first.chain(unfold(watch, Watch::told)).boxed())
+        let first = futures::stream::iter([WatchItem::At(at)]);
+        Ok(first.chain(unfold(watch, Watch::step)).boxed())
     }
 }
 
 impl Watch {
-    async fn told(mut self) -> Option<(Seen, Self)> {
+    async fn step(mut self) -> Option<(WatchItem, Self)> {
         if self.is_over {
             return None;
         }
         let seen = match timeout(HEARTBEAT, self.next()).await {
-            Err(_) => Seen::At(self.at),
+            Err(_) => WatchItem::At(self.at),
             Ok(Some(seen)) => seen,
-            Ok(None) => Seen::End(self.at),
+            Ok(None) => WatchItem::End(self.at),
         };
-        self.is_over = matches!(seen, Seen::Gap(_) | Seen::End(_));
+        self.is_over = matches!(seen, WatchItem::Gap(_) | WatchItem::End(_));
         Some((seen, self))
     }
 
     /// The next item, if there is one. Cancel-safe.
-    async fn next(&mut self) -> Option<Seen> {
+    async fn next(&mut self) -> Option<WatchItem> {
         loop {
-            while let Some(told) = self.ahead.0.pop_front() {
-                self.at = told.point;
-                if self.is_wanted(&told) {
-                    return Some(self.shown(&told));
+            while let Some(sequenced) = self.ahead.0.pop_front() {
+                self.at = sequenced.point;
+                if self.is_wanted(&sequenced) {
+                    return Some(self.render(&sequenced));
                 }
             }
             self.at = self.at.max(self.ahead.1);
@@ -157,9 +161,9 @@ impl Watch {
             }
             self.end.borrow_and_update();
             match self.events.after(self.at) {
-                Err(gap) => return Some(Seen::Gap(gone(self.at, gap))),
-                Ok(behind) if behind.next > self.at => {
-                    self.ahead = (behind.told.into(), behind.next);
+                Err(gap) => return Some(WatchItem::Gap(gone(self.at, gap))),
+                Ok(batch) if batch.next > self.at => {
+                    self.ahead = (batch.told.into(), batch.next);
                 }
                 Ok(_) => {
                     if self.end.changed().await.is_err() {
@@ -170,17 +174,17 @@ impl Watch {
         }
     }
 
-    fn is_wanted(&self, told: &SequencedEvent) -> bool {
-        let is_kind = self.kind.is_none_or(|kind| kind == told.event.kind());
-        let is_there = |cluster: &ClusterName| cluster == told.event.cluster();
+    fn is_wanted(&self, sequenced: &SequencedEvent) -> bool {
+        let is_kind = self.kind.is_none_or(|kind| kind == sequenced.event.kind());
+        let is_there = |cluster: &ClusterName| cluster == sequenced.event.cluster();
         is_kind && self.cluster.as_ref().is_none_or(is_there)
     }
 
-    fn shown(&self, told: &SequencedEvent) -> Seen {
-        Seen::Event {
-            point: told.point,
-            kind: told.event.kind(),
-            body: event_line(&self.arn_scope, told.point, &told.event),
+    fn render(&self, sequenced: &SequencedEvent) -> WatchItem {
+        WatchItem::Event {
+            point: sequenced.point,
+            kind: sequenced.event.kind(),
+            body: event_line(&self.arn_scope, sequenced.point, &sequenced.event),
         }
     }
 }

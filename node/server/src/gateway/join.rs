@@ -1,4 +1,4 @@
-//! A new node's first call. It is not in Raft yet, so a member makes the call for it.
+//! Handles a new node's request to join. The new node is not a Raft member yet, so this node calls `JoinNode` on its behalf.
 
 use std::time::Duration;
 
@@ -12,27 +12,27 @@ use tonic::Request;
 use super::{Call, Gateway, Principal, Service};
 use crate::entropy;
 
-/// An election fits in.
+/// The timeout of the call. It is long enough for an election.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Has the leader decide whether the node is admitted.
-pub(super) async fn pass_on(gateway: &Gateway, message: Request<JoinRequest>) -> JoinReply {
+/// Asks the leader to admit the node.
+pub(super) async fn admit_node(gateway: &Gateway, message: Request<JoinRequest>) -> JoinReply {
     let elsewhere = arn_scope_mismatch(&message, gateway.executor.arn_scope());
-    let come = message.into_inner();
+    let request = message.into_inner();
     let cluster = gateway.consensus.cluster_id();
-    if come.cluster_id != cluster {
+    if request.cluster_id != cluster {
         return refused(format!(
-            "the token is of cluster {}, and this is a node of cluster {cluster}; make a token here: quorate node join",
-            come.cluster_id
+            "the token is for cluster {}, but the node that was contacted belongs to cluster {cluster}. Create a token in that node's cluster with: quorate node join",
+            request.cluster_id
         ));
     }
     if let Some(why) = elsewhere {
         return refused(why);
     }
-    let answer = gateway.call(call(gateway, &come)).await;
-    let said = |member: &str| {
-        let said: Option<Value> = serde_json::from_slice(&answer.body).ok();
-        let text = said.as_ref().and_then(|said| said[member].as_str());
+    let answer = gateway.call(call(gateway, &request)).await;
+    let field = |member: &str| {
+        let body: Option<Value> = serde_json::from_slice(&answer.body).ok();
+        let text = body.as_ref().and_then(|body| body[member].as_str());
         text.unwrap_or("no reason was given").to_owned()
     };
     match (
@@ -49,9 +49,9 @@ pub(super) async fn pass_on(gateway: &Gateway, message: Request<JoinRequest>) ->
                 .unwrap_or_default(),
             ..JoinReply::default()
         },
-        (400..500, _) => refused(said("message")),
+        (400..500, _) => refused(field("message")),
         _ => JoinReply {
-            refused: said("message"),
+            refused: field("message"),
             try_again: true,
             ..JoinReply::default()
         },
@@ -73,15 +73,15 @@ fn member((node, peer_address, api_address): (u64, String, String)) -> Member {
     }
 }
 
-fn call(gateway: &Gateway, come: &JoinRequest) -> Call {
+fn call(gateway: &Gateway, request: &JoinRequest) -> Call {
     let account = &gateway.executor.arn_scope().account;
     let body = json!({
-        "nodeId": come.node,
-        "proof": come.proof.to_vec(),
-        "storeId": come.store_id,
-        "peerAddress": come.peer_address,
-        "apiAddress": come.api_address,
-        "version": come.version,
+        "nodeId": request.node,
+        "proof": request.proof.to_vec(),
+        "storeId": request.store_id,
+        "peerAddress": request.peer_address,
+        "apiAddress": request.api_address,
+        "version": request.version,
     });
     Call {
         service: Service::Quorate,
@@ -89,7 +89,7 @@ fn call(gateway: &Gateway, come: &JoinRequest) -> Call {
         body: body.to_string().into(),
         request_id: format!("{:032x}", entropy::number()),
         principal: Principal {
-            arn: format!("arn:aws:iam::{account}:node/{}", come.node),
+            arn: format!("arn:aws:iam::{account}:node/{}", request.node),
             account: account.clone(),
             access_key_id: String::new(),
             user_id: String::new(),

@@ -1,4 +1,4 @@
-//! Notes which access keys call this node, and has their last use recorded.
+//! Tracks which access keys call this node, and periodically records their last use in the state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ impl UsedKeys {
 }
 
 impl Gateway {
-    /// Runs until dropped. A use that cannot be recorded, as without a leader, is lost; the key's next use is recorded.
+    /// Records the keys' use until the future is dropped. A use that cannot be recorded, for example without a leader, is lost.
+    /// The key's next use is recorded again.
     pub(crate) async fn record_key_use(self) {
         loop {
             sleep(RECORD_EVERY).await;

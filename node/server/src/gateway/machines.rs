@@ -1,4 +1,4 @@
-//! The RPCs by which a machine gets in: a certificate for an agent's key, and an invitation for a node.
+//! The RPCs with which a machine joins. An agent gets a certificate for its key, and a node gets an invitation.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::{Call, Gateway, Principal, Service};
 use crate::security::{AuditRecord, Connection, Security, since_epoch};
 use crate::{clock, entropy, heartbeats};
 
-/// An election fits in, and agents wait a little longer.
+/// The timeout of a call. It is long enough for an election, and a little shorter than agents wait.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 
@@ -28,7 +28,7 @@ const REQUEST_BYTES_MAX: usize = 8 << 10;
 pub struct MachineService(Gateway, Option<IpAddr>);
 
 impl Gateway {
-    /// Mount it on the peer listener.
+    /// The gRPC service for joining machines. Mount it on the peer listener.
     #[must_use]
     pub fn machine_service(&self) -> MachinesServer<MachineService> {
         MachinesServer::new(MachineService(self.clone(), None))
@@ -148,7 +148,8 @@ impl MachineService {
                 .await;
             match used {
                 Err(status) if status.code() == Code::PermissionDenied && find().is_some() => {
-                    token_refusal = format!(". About the token that it has: {}", status.message());
+                    token_refusal =
+                        format!(". Its current token was refused: {}", status.message());
                 }
                 other => drop(other?),
             }
@@ -186,7 +187,7 @@ impl MachineService {
         })
     }
 
-    /// The node's id is allocated only here.
+    /// Redeems a join token for a node's invitation. The node's id is allocated now, not when the token is created.
     async fn invite(&self, fingerprint: &str, token: &str) -> Result<InviteReply, Status> {
         let used = self
             .use_token(fingerprint, token, "node", json!({}))
@@ -214,7 +215,7 @@ impl MachineService {
         })
     }
 
-    /// A forged token is refused here, and costs the leader nothing.
+    /// Redeems a join token. A forged token is refused on this node, so that it costs the leader nothing.
     async fn use_token(
         &self,
         fingerprint: &str,
@@ -243,7 +244,7 @@ impl MachineService {
                 .await
         } else {
             Err(Status::permission_denied(
-                "The token is not one of this cluster.",
+                "The token was not issued by this cluster. Create a new token with `quorate token create`.",
             ))
         };
         if let Some(refusal) = used

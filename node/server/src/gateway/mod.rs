@@ -44,27 +44,29 @@ use crate::security::Security;
 
 pub use self::backup::Saving;
 pub use self::call::{Answer, Call, CallContext, KnownKey, Principal, Service};
-pub use self::events::{From, Seen, WatchAsk};
+pub use self::events::{From, WatchItem, WatchRequest};
+#[doc(hidden)]
+pub use self::events::{WatchItem as Seen, WatchRequest as WatchAsk};
 
-/// Writes that this node answers at once: half of the calls that the listener lets in, so that there is always room for reads, which do not wait for a disk.
+/// The most concurrent writes. It is half of the listener's limit on calls, which leaves capacity for reads. Reads do not wait for a disk.
 const WRITES: usize = 2048;
-/// The longest pause before a leader who had no room is tried again. Each try carries the body there once more.
-const ROOM_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The longest pause before a retry at an overloaded leader. Each retry sends the whole body again.
+const OVERLOAD_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The diagnosis of missing nodes is refreshed within this time.
 const DIAGNOSIS_REFRESH: Duration = Duration::from_millis(2500);
-/// How long calls go on after this node's consensus has stopped: those that are with the leader are answered by then.
+/// How long calls may continue after this node's consensus has stopped. Calls that were already forwarded get their response in this time.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
-/// Every call's way to the node that may answer it. Clones share everything.
+/// Routes each call to the node that may answer it. Clones share their state.
 #[derive(Clone)]
 pub struct Gateway {
     consensus: Consensus,
     executor: Executor,
     route: Route,
     writes: Arc<Semaphore>,
-    /// The same for calls of other nodes.
+    /// Limits the writes that other nodes forward to this node.
     admission: AdmissionLimit,
-    /// Where calls are carried out, also those that come from other nodes: not where Raft runs, which serves these.
+    /// The runtime that executes calls. Forwarded calls arrive on Raft's runtime, and are moved to this one.
     runtime: Handle,
     used_keys: key_use::UsedKeys,
     pub(crate) registry: Arc<OnceLock<Arc<Registry>>>,
@@ -111,7 +113,7 @@ impl Gateway {
         self.executor.keychain()
     }
 
-    /// The way in for calls that other nodes pass on.
+    /// The gRPC service for the calls that other nodes forward.
     #[must_use]
     pub fn relay_service(&self) -> InterceptedService<RelayServer<RelayService>, Handshake> {
         let relay = RelayService::new(self.clone());
@@ -194,7 +196,7 @@ impl Gateway {
             Kind::Write => {
                 ", and the outcome is unknown. Trying again at another node with the same clientToken is safe"
             }
-            Kind::Here | Kind::Read => "; try another one",
+            Kind::Here | Kind::Read => "; try another node",
         };
         Exception::server(format!(
             "This node is shutting down{outcome}. Reason: {reason}"
@@ -228,7 +230,7 @@ impl Gateway {
         }
     }
 
-    /// Refuses a write that some node is too old to know. As the leader, that node would leave the call unanswered.
+    /// Refuses a write that some node's release does not support. If that node were the leader, it would leave the call unanswered.
     async fn check_all_nodes_know(
         &self,
         operation: &Operation,
@@ -277,12 +279,12 @@ impl Gateway {
             metrics::counter!("quorate_gateway_unanswered_total", "kind" => "read").increment(1);
             Exception::server(match self.advice() {
                 Some(advice) => format!("There is no leader: {advice}"),
-                None => format!("The control plane can not answer: {error}. Try again."),
+                None => format!("The control plane cannot answer: {error}. Try again."),
             })
         })
     }
 
-    /// Which nodes do not answer, where there has been no leader for a while, and what to do about it.
+    /// If there has been no leader for a while, names the unreachable nodes and the remedy.
     fn advice(&self) -> Option<String> {
         let leaderless = self.consensus.leaderless();
         let leaderless = leaderless.borrow();
@@ -312,7 +314,7 @@ impl Gateway {
     async fn write(&self, operation: &'static Operation, call: &Call) -> Result<Answer, Exception> {
         let mut leadership = self.consensus.leadership();
         // The term of the last attempt whose outcome is unknown.
-        let (mut unknown_in, mut moment) = (None, TRY_PAUSE);
+        let (mut unknown_in, mut delay) = (None, TRY_PAUSE);
         let mut leaderless = self.consensus.leaderless();
         loop {
             if unknown_in.is_none() {
@@ -325,7 +327,8 @@ impl Gateway {
                 () = tokio::time::sleep_until(call.deadline) => Attempt::Unknown,
             };
             match tried {
-                // A leader may still hear of an earlier try, or have it in its log, and carry out then what it refuses now. In another term it can not.
+                // An earlier attempt may still reach this leader, or be in its log, and succeed after this refusal. That cannot
+                // happen once the term has changed.
                 Attempt::Answered(answer)
                     if answer.status >= 400 && unknown_in == Some(now.term) =>
                 {
@@ -333,14 +336,14 @@ impl Gateway {
                 }
                 Attempt::Answered(answer) => return Ok(answer),
                 Attempt::Unknown if now.leader.is_some() => unknown_in = Some(now.term),
-                Attempt::Unknown | Attempt::NotThere => {}
+                Attempt::Unknown | Attempt::NoLeader => {}
                 Attempt::Overloaded if unknown_in.is_none() => return Err(Exception::throttled()),
                 // A refused caller retries with another request id, so a call that may have been executed would run twice. Such a call therefore
                 // waits for capacity.
-                Attempt::Overloaded => moment = (moment * 2).min(ROOM_PAUSE_MAX),
+                Attempt::Overloaded => delay = (delay * 2).min(OVERLOAD_PAUSE_MAX),
             }
             let is_time_left = tokio::select! {
-                is_left = route::pause(&mut leadership, &now, moment, call.deadline) => is_left,
+                is_left = route::pause(&mut leadership, &now, delay, call.deadline) => is_left,
                 Ok(_) = leaderless.wait_for(is_stuck), if unknown_in.is_none() => true,
             };
             if !is_time_left {
@@ -371,7 +374,7 @@ fn unanswered(outcome_unknown: bool, advice: Option<String>) -> Exception {
     })
 }
 
-/// The call as operations see it.
+/// Converts a call to the executor's request.
 fn request(call: &Call) -> Request {
     Request {
         id: route::request_id(&call.request_id),

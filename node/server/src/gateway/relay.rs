@@ -42,9 +42,9 @@ impl Relay for RelayService {
         &self,
         message: Message<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
-        let carrying = execute(Arc::clone(&self.gateway), message.into_inner());
-        let carrying = AbortOnDropHandle::new(self.gateway.runtime.spawn(carrying));
-        match carrying.await {
+        let execution = execute(Arc::clone(&self.gateway), message.into_inner());
+        let execution = AbortOnDropHandle::new(self.gateway.runtime.spawn(execution));
+        match execution.await {
             Ok(reply) if reply.outcome_unknown => {
                 Err(Status::deadline_exceeded("the outcome is unknown"))
             }
@@ -59,7 +59,7 @@ impl Relay for RelayService {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let gateway = Arc::clone(&self.gateway);
         let execute = move |call| execute(gateway, call);
-        let answers = forward::take(&self.gateway.runtime, message.into_inner(), execute);
+        let answers = forward::serve_stream(&self.gateway.runtime, message.into_inner(), execute);
         Ok(Response::new(answers))
     }
 
@@ -67,35 +67,36 @@ impl Relay for RelayService {
         &self,
         message: Message<StatusRequest>,
     ) -> Result<Response<StatusReply>, Status> {
-        let here = crate::executor::nodes::here(&self.gateway.executor, message.into_inner()).await;
-        Ok(Response::new(here))
+        let own_status =
+            crate::executor::nodes::own_status(&self.gateway.executor, message.into_inner()).await;
+        Ok(Response::new(own_status))
     }
 
     async fn join(&self, message: Message<JoinRequest>) -> Result<Response<JoinReply>, Status> {
-        let reply = join::pass_on(&self.gateway, message).await;
+        let reply = join::admit_node(&self.gateway, message).await;
         Ok(Response::new(reply))
     }
 }
 
-/// Carries out a call of another node, if this one leads and has room for it. That is found out at once and not when the work begins: a call takes memory
-/// while it waits for its turn, too.
+/// Executes a forwarded call if this node leads and has capacity. Both are checked at once, before the future runs, because a
+/// waiting call uses memory too.
 fn execute(
     gateway: Arc<Gateway>,
     submitted: SubmitRequest,
 ) -> impl Future<Output = SubmitReply> + Send {
-    let let_in = match elsewhere(&gateway, submitted.leader_term) {
+    let admitted = match leader_hint_unless_leading(&gateway, submitted.leader_term) {
         Some(hint) => Err(not_leader(hint)),
         None => gateway.admission.admit(submitted).ok_or_else(no_room),
     };
     async move {
-        match let_in {
-            Ok((submitted, _share)) => lead(&gateway, submitted).await,
+        match admitted {
+            Ok((submitted, _share)) => execute_as_leader(&gateway, submitted).await,
             Err(reply) => reply,
         }
     }
 }
 
-async fn lead(gateway: &Gateway, submitted: SubmitRequest) -> SubmitReply {
+async fn execute_as_leader(gateway: &Gateway, submitted: SubmitRequest) -> SubmitReply {
     let operation = quorate_api::find(&submitted.service, &submitted.operation)
         .ok()
         .filter(|operation| operation.kind() == Kind::Write);
@@ -125,9 +126,12 @@ async fn lead(gateway: &Gateway, submitted: SubmitRequest) -> SubmitReply {
     }
 }
 
-/// Where the leader is, as far as is known here; `None` if this node leads in the term for which a call was sent. A connection may hold a call back for
-/// longer than a term lasts: its sender has tried elsewhere then, and its caller may have heard that nothing was changed.
-fn elsewhere(gateway: &Gateway, term: u64) -> Option<String> {
+/// Returns `None` if this node leads in `term`, the term for which the call was sent. Otherwise returns the leader's address,
+/// which is empty if unknown.
+///
+/// A call from an earlier term must not run. A connection can delay a call beyond the end of a term. By then the sender has
+/// retried elsewhere, and may have told its caller that nothing was changed.
+fn leader_hint_unless_leading(gateway: &Gateway, term: u64) -> Option<String> {
     let leadership = gateway.consensus.leadership();
     let now = leadership.borrow();
     let address = |leader: &Member| leader.peer_address.clone();
@@ -143,7 +147,8 @@ fn not_leader(leader_hint: String) -> SubmitReply {
     }
 }
 
-/// The call was not looked at. A node whose program does not know what that is gives its caller the exception as it stands.
+/// The reply for a call that was rejected unread because of overload. An older node ignores `no_room`, and passes the throttling
+/// exception to its caller.
 fn no_room() -> SubmitReply {
     let refusal = Answer::from(Exception::throttled());
     SubmitReply {
@@ -154,7 +159,7 @@ fn no_room() -> SubmitReply {
     }
 }
 
-/// The call as operations see it. A node that sends no context predates IAM, and every key is an administrator there.
+/// Converts a forwarded call to the executor's request. A node that sends no context predates IAM, so every key is an administrator there.
 fn request(submitted: SubmitRequest) -> Request {
     let account = submitted.principal.split(':').nth(4).unwrap_or_default();
     let time_limit = Duration::from_millis(submitted.deadline_ms).min(TIMEOUT_MAX);

@@ -1,4 +1,5 @@
-//! One try of a write: here if this node leads, else one hop to the leader. Whether and how often to try is the gateway's affair.
+//! Makes one attempt at a write: executes it if this node leads, and otherwise forwards it to the leader. The gateway decides
+//! about retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,48 +16,49 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
-use super::forward::{Lines, Passed};
+use super::forward::{ForwardOutcome, LeaderStreams};
 use super::{Answer, Call, request};
 use crate::entropy;
 use crate::executor::{Executor, RetryReason};
 
-/// Pause before a new try where no change of leader is seen: about a commit, so as neither to be late nor to hammer.
+/// The pause before a retry if the leader has not changed. It is about one commit's duration, which adds little latency and does
+/// not flood the leader.
 pub(super) const TRY_PAUSE: Duration = Duration::from_millis(50);
-/// A hop gets this much less time than its caller, so that its answer, or what is known without one, still arrives.
+/// A forwarded call's timeout is this much shorter than its caller's, so that the leader's reply still arrives in time.
 const HOP_MARGIN: Duration = Duration::from_millis(20);
 
 /// The result of one attempt.
 #[derive(Debug)]
 pub(super) enum Attempt {
-    /// The answer, be it a success or a refusal.
+    /// The leader responded, with a success or an error.
     Answered(Answer),
     /// No leader received it, and nothing was changed.
-    NotThere,
-    /// The leader has no room for the call, and has not looked at it.
+    NoLeader,
+    /// The leader is overloaded, and rejected the call unread.
     Overloaded,
-    /// It may have been carried out. The same request id finds that out.
+    /// The call may have taken effect. A retry with the same request id finds out.
     Unknown,
 }
 
-/// The ways of a write.
+/// Sends a write to the local executor or to the leader.
 #[derive(Clone)]
 pub(super) struct Route {
     consensus: Consensus,
     executor: Executor,
-    lines: Arc<Lines>,
+    streams: Arc<LeaderStreams>,
 }
 
 impl Route {
-    /// Lines to leaders run on the caller's runtime.
+    /// Streams to the leader will run on the caller's runtime.
     pub(super) fn new(consensus: Consensus, executor: Executor) -> Self {
         Self {
             consensus,
             executor,
-            lines: Arc::new(Lines::new(Handle::current())),
+            streams: Arc::new(LeaderStreams::new(Handle::current())),
         }
     }
 
-    /// Tries where `leadership` says that the leader is.
+    /// Attempts the write once, at the leader that `leadership` names.
     pub(super) async fn attempt(
         &self,
         leadership: &Leadership,
@@ -69,7 +71,7 @@ impl Route {
                 let tried = self.forward(leader, leadership.term, call).await;
                 let result = match tried {
                     Attempt::Answered(_) => "answered",
-                    Attempt::NotThere => "not_leader",
+                    Attempt::NoLeader => "not_leader",
                     Attempt::Overloaded => "no_room",
                     Attempt::Unknown => "unknown",
                 };
@@ -77,7 +79,7 @@ impl Route {
                     .increment(1);
                 tried
             }
-            None => Attempt::NotThere,
+            None => Attempt::NoLeader,
         }
     }
 
@@ -101,16 +103,18 @@ impl Route {
             ..SubmitRequest::default()
         };
         let connect = || self.consensus.channel(leader);
-        let line = self.lines.to(leader.node, term, connect);
-        match line.pass_on(message).await {
-            Passed::Answered(reply) => settled(reply),
-            Passed::Unsent => Attempt::NotThere,
-            Passed::Lost => Attempt::Unknown,
-            Passed::ByItself(message) => self.submit(leader, message, time_limit).await,
+        let stream = self.streams.to(leader.node, term, connect);
+        match stream.forward(message).await {
+            ForwardOutcome::Answered(reply) => settled(reply),
+            ForwardOutcome::Unsent => Attempt::NoLeader,
+            ForwardOutcome::Lost => Attempt::Unknown,
+            ForwardOutcome::NeedsSeparateRpc(message) => {
+                self.submit(leader, message, time_limit).await
+            }
         }
     }
 
-    /// The hop to a leader whose program takes calls one by one.
+    /// Forwards a call as a separate RPC, for a leader whose release has no forwarding streams.
     async fn submit(
         &self,
         leader: &Member,
@@ -123,11 +127,11 @@ impl Route {
         match client.submit(message).await {
             Ok(reply) => settled(reply.into_inner()),
             Err(status) => {
-                tracing::debug!(%leader, code = ?status.code(), message = status.message(), "hop failed");
+                tracing::debug!(%leader, code = ?status.code(), message = status.message(), "could not forward a call to the leader");
                 match status.code() {
                     // The leader did not execute a call that it could not decode.
                     Code::InvalidArgument | Code::Unimplemented | Code::Unauthenticated => {
-                        Attempt::NotThere
+                        Attempt::NoLeader
                     }
                     _ => Attempt::Unknown,
                 }
@@ -136,18 +140,18 @@ impl Route {
     }
 }
 
-/// Tries here.
+/// Attempts the write on this node.
 async fn here(executor: &Executor, operation: &'static Operation, call: &Call) -> Attempt {
     match executor.change(operation, &request(call)).await {
         Ok(answer) => Attempt::Answered(answer.map_or_else(Answer::from, Answer::from)),
-        Err(RetryReason::NotLeader) => Attempt::NotThere,
+        Err(RetryReason::NotLeader) => Attempt::NoLeader,
         Err(RetryReason::Unknown) => Attempt::Unknown,
     }
 }
 
 fn settled(reply: SubmitReply) -> Attempt {
     match u16::try_from(reply.status) {
-        _ if reply.not_leader => Attempt::NotThere,
+        _ if reply.not_leader => Attempt::NoLeader,
         _ if reply.outcome_unknown => Attempt::Unknown,
         _ if reply.no_room => Attempt::Overloaded,
         Ok(status) => Attempt::Answered(Answer {
@@ -159,7 +163,7 @@ fn settled(reply: SubmitReply) -> Attempt {
     }
 }
 
-/// Waits until a leader other than the one in `known` is known, or this node's part in it changes.
+/// Waits until there is a leader, and either the leader or this node's role differs from `known`.
 pub(super) async fn other_leader(leadership: &mut watch::Receiver<Leadership>, known: &Leadership) {
     let is_other = |now: &Leadership| {
         now.leader.is_some() && (now.leader != known.leader || now.is_me != known.is_me)
@@ -170,31 +174,31 @@ pub(super) async fn other_leader(leadership: &mut watch::Receiver<Leadership>, k
     }
 }
 
-/// Waits for a `moment`, or for another leader; false at the deadline. Without a leader it waits for the next change of leadership.
+/// Waits for `delay` or for a new leader, and returns false if the deadline comes first. Without a leader, it waits only for a new leader.
 pub(super) async fn pause(
     leadership: &mut watch::Receiver<Leadership>,
     known: &Leadership,
-    moment: Duration,
+    delay: Duration,
     deadline: Instant,
 ) -> bool {
     let has_leader = known.leader.is_some();
-    let moment = async {
+    let delay = async {
         if has_leader {
-            sleep(moment).await;
+            sleep(delay).await;
         } else {
             std::future::pending::<()>().await;
         }
     };
     let news = async {
         tokio::select! {
-            () = moment => {}
+            () = delay => {}
             () = other_leader(leadership, known) => {}
         }
     };
     timeout_at(deadline, news).await.is_ok()
 }
 
-/// The replicated id of a call. The listener gives calls UUIDs, whose digits it is; of any other text it is a digest.
+/// Converts a call's id to the `RequestId` in the Raft log. A UUID, as the listener assigns, keeps its digits. Any other text is hashed.
 pub(super) fn request_id(text: &str) -> RequestId {
     if is_seeded(Bug::FreshIdOnRetry) {
         return RequestId::from_u128(entropy::number());

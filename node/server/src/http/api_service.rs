@@ -21,16 +21,16 @@ use tracing::{Instrument, debug, debug_span, error, info};
 
 use super::backup::{self, Backups};
 use super::body::{BODY, Bodies, LARGE_BODY, busy};
+use super::call_metrics::CallMetrics;
 use super::connection::Origin;
 use super::console::{self, Console};
 use super::data_channel::{self, DataChannels};
 use super::events::{self, Events};
-use super::outgoing::Outgoing;
 use super::protocol::{
     HEADERS, Refusal, WireFormat, claimed_call, claimed_service, decode, foreign, put_request_id,
     wrong_port,
 };
-use super::tally::Tally;
+use super::response_body::ResponseBody;
 use super::{Handler, HttpConfig, KeyFinder, principal, registry, subscribers, targets};
 use crate::gateway::{Answer, Call, Gateway, Service};
 use crate::security::{AuditRecord, Limiter, Security};
@@ -38,21 +38,22 @@ use crate::{clock, entropy};
 
 /// Concurrent calls. Far above what the log can commit within a call's timeout; further ones are throttled.
 const CALLS: usize = 4096;
-/// From a request's head to its answer.
+/// The timeout of a call, from the request's headers to its response.
 pub(super) const CALL_TIME: Duration = Duration::from_secs(30);
-/// The moment that a call wants to look at, in our own clients' calls.
+/// The header with which Quorate's clients request a point-in-time read.
 const AT: HeaderName = HeaderName::from_static("x-quorate-at");
 /// A request with this header gets the API addresses of all nodes in the same header of a successful response.
 const NODES: HeaderName = HeaderName::from_static("x-quorate-nodes");
-/// From one address.
+/// The limit of failed sign-ins from one IP address.
 const FAILED_SIGN_INS_PER_MINUTE: u32 = 20;
 /// How long a node tries to catch up before it calls an access key unknown.
 const NEW_KEY_WAIT: Duration = Duration::from_secs(1);
-/// Anyone can cause such a wait, so they get only a few of the places for calls and reads.
+/// The most requests that wait for an unknown key at once. Anyone can cause such a wait, so these requests may use only a small
+/// part of the node's capacity.
 const NEW_KEY_WAITS_MAX: usize = 64;
 /// How long an event stream can outlive its reader's rights.
 const STREAM_CHECK: Duration = Duration::from_secs(5);
-/// Of a refusal, which may quote the request.
+/// How much of an error response is logged. An error may quote the request.
 const LOGGED_BYTES_MAX: usize = 1024;
 /// How long a handler may run past its deadline before it is abandoned.
 const GRACE: Duration = Duration::from_secs(1);
@@ -70,20 +71,20 @@ pub(super) struct ApiService {
     pub(super) bodies: Bodies,
     console: Option<Console>,
     pub(super) gateway: Option<Gateway>,
-    /// Held by each request of the registry until its response is sent.
+    /// Limits the registry's concurrent requests. Each holds a permit until its response is sent.
     pub(super) transfers: Arc<Semaphore>,
-    tally: Tally,
+    call_metrics: CallMetrics,
     pub(super) failed_links: Limiter<std::net::IpAddr>,
     failed_sign_ins: Limiter<std::net::IpAddr>,
     pub(super) security: Option<Arc<Security>>,
     consensus: Option<quorate_raft::Consensus>,
 }
 
-/// The facts about a request that are known when it is answered.
-struct Seen {
+/// The facts about a request that are needed to encode its response, as far as they were parsed.
+struct RequestInfo {
     wire_format: WireFormat,
     service: Option<Service>,
-    /// A name of the table of operations; fit for a label.
+    /// The operation's name. It comes from the table of operations, so it is safe as a metric label.
     operation: Option<&'static str>,
 }
 
@@ -115,7 +116,7 @@ impl ApiService {
             gateway: config.console.clone(),
             transfers: Arc::new(Semaphore::new(registry::TRANSFERS_MAX)),
             console: config.console.map(Console::new),
-            tally: Tally::default(),
+            call_metrics: CallMetrics::default(),
             failed_links: Limiter::new(FAILED_SIGN_INS_PER_MINUTE, 60_000),
             failed_sign_ins: Limiter::new(FAILED_SIGN_INS_PER_MINUTE, 60_000),
             security: config.security,
@@ -123,24 +124,27 @@ impl ApiService {
         }
     }
 
-    /// Answers one request, whatever it is.
-    pub(super) async fn answer(self: &Arc<Self>, request: Request<Incoming>) -> Response<Outgoing> {
+    /// Routes one HTTP request, and returns its response.
+    pub(super) async fn answer(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Response<ResponseBody> {
         let started = Instant::now();
         let request_id = request_id();
         let (mut parts, body) = request.into_parts();
         if let Some(response) = wrong_port(&parts) {
             return response;
         }
-        if let Some(console) = self.console.as_ref().filter(|_| console::is_asked(&parts)) {
+        if let Some(console) = self.console.as_ref().filter(|_| console::handles(&parts)) {
             return Box::pin(console.answer(self, &parts, body)).await;
         }
-        if let Some(registry) = self.registry().filter(|_| registry::is_asked(&parts)) {
+        if let Some(registry) = self.registry().filter(|_| registry::handles(&parts)) {
             return self.serve_registry(registry, parts, body).await;
         }
         if let Some(channels) = self
             .data_channels
             .as_ref()
-            .filter(|_| data_channel::is_asked(&parts))
+            .filter(|_| data_channel::handles(&parts))
         {
             let upgraded = self
                 .check_transport(&parts)
@@ -149,35 +153,36 @@ impl ApiService {
                 WireFormat::Json.render(None, None, error.into(), &request_id, now())
             });
         }
-        if subscribers::is_asked(&parts) {
+        if subscribers::handles(&parts) {
             return Box::pin(self.serve_subscriber(&parts, &request_id)).await;
         }
         let claimed = claimed_service(&parts.headers);
-        let mut seen = Seen {
+        let mut parsed = RequestInfo {
             wire_format: WireFormat::guess(&parts, claimed),
             service: claimed.and_then(Service::named),
             operation: None,
         };
-        if events::is_asked(&parts) || backup::is_asked(&parts) {
+        if events::handles(&parts) || backup::handles(&parts) {
             return self.stream(&parts, body, &request_id, started).await;
         }
-        if targets::is_asked(&parts) {
+        if targets::handles(&parts) {
             return self.targets(&parts, &request_id, started).await;
         }
         let answer = match self
-            .call(&parts, body, &request_id, started, &mut seen)
+            .call(&parts, body, &request_id, started, &mut parsed)
             .await
         {
             Ok(answer) => answer,
             Err(refusal) => refusal.into(),
         };
-        let operation = seen.operation.unwrap_or("none");
+        let operation = parsed.operation.unwrap_or("none");
         self.record(operation, &answer, &request_id, started);
         let wants_nodes = answer.status == 200 && parts.headers.contains_key(NODES);
-        let model = seen.service.and_then(Service::model);
+        let model = parsed.service.and_then(Service::model);
         let mut response =
-            seen.wire_format
-                .render(model, seen.operation, answer, &request_id, now());
+            parsed
+                .wire_format
+                .render(model, parsed.operation, answer, &request_id, now());
         if let Some(nodes) = wants_nodes.then(|| self.node_addresses()).flatten() {
             response.headers_mut().insert(NODES, nodes);
         }
@@ -196,7 +201,7 @@ impl ApiService {
         parts: &Parts,
         request_id: &str,
         started: Instant,
-    ) -> Response<Outgoing> {
+    ) -> Response<ResponseBody> {
         let call = async {
             check_size(parts)?;
             Ok::<_, Refusal>(Call {
@@ -225,21 +230,21 @@ impl ApiService {
         response
     }
 
-    /// Answers with the stream of events or a backup, or says why not.
+    /// Responds with the event stream, a backup, or an error.
     async fn stream(
         self: &Arc<Self>,
         parts: &Parts,
         body: Incoming,
         request_id: &str,
         started: Instant,
-    ) -> Response<Outgoing> {
-        let (deadline, is_backup) = (started + self.call_time, backup::is_asked(parts));
+    ) -> Response<ResponseBody> {
+        let (deadline, is_backup) = (started + self.call_time, backup::handles(parts));
         let operation = if is_backup {
             "SaveBackup"
         } else {
             "WatchEvents"
         };
-        let told = async {
+        let opened = async {
             check_size(parts)?;
             let body = self.bodies.read(body, deadline).await?;
             let verified = self.authenticate(parts, &body.bytes, request_id).await?;
@@ -264,7 +269,7 @@ impl ApiService {
             if permission.status != 200 {
                 return Err(permission);
             }
-            let told = if let Some(query) = parts
+            let opened = if let Some(query) = parts
                 .uri
                 .query()
                 .filter(|it| is_backup && it.starts_with("blob="))
@@ -276,9 +281,9 @@ impl ApiService {
                 let refused = Arc::clone(self).until_refused(parts.clone(), call);
                 self.events.stream(parts, deadline, refused).await
             };
-            told.map_err(Answer::from)
+            opened.map_err(Answer::from)
         };
-        match told.await {
+        match opened.await {
             Ok(mut response) => {
                 put_request_id(response.headers_mut(), request_id);
                 response
@@ -309,11 +314,14 @@ impl ApiService {
         body: Incoming,
         request_id: &str,
         started: Instant,
-        seen: &mut Seen,
+        parsed: &mut RequestInfo,
     ) -> Result<Answer, Refusal> {
         check_size(parts)?;
         let foreign = foreign::service(parts);
-        let is_rest = matches!(seen.wire_format, WireFormat::RestJson | WireFormat::RestXml);
+        let is_rest = matches!(
+            parsed.wire_format,
+            WireFormat::RestJson | WireFormat::RestXml
+        );
         if foreign.is_none() && !is_rest && parts.method != Method::POST {
             return Err(Refusal::no_such_method());
         }
@@ -331,7 +339,7 @@ impl ApiService {
             return Err(foreign::refusal(service, parts, &body.bytes).into());
         }
         let is_anonymous =
-            seen.wire_format == WireFormat::Query && principal::needs_no_signature(&body.bytes);
+            parsed.wire_format == WireFormat::Query && principal::needs_no_signature(&body.bytes);
         let verified = if is_anonymous {
             self.check_transport(parts)?;
             Verified {
@@ -343,9 +351,9 @@ impl ApiService {
         };
         let service = Service::named(verified.service)
             .expect("the verifier accepts only the registry's names");
-        (seen.wire_format, seen.service) = (WireFormat::of(service, parts), Some(service));
+        (parsed.wire_format, parsed.service) = (WireFormat::of(service, parts), Some(service));
         if !is_rest
-            && seen.wire_format != WireFormat::Cbor
+            && parsed.wire_format != WireFormat::Cbor
             && canonical_path(parts.uri.path()) != "/"
         {
             return Err(Refusal::no_such_path());
@@ -354,7 +362,7 @@ impl ApiService {
         if is_anonymous && decoded.operation != principal::UNSIGNED_OPERATION {
             return Err(Exception::unknown_operation(decoded.operation).into());
         }
-        seen.operation = Some(decoded.operation);
+        parsed.operation = Some(decoded.operation);
         let call = Call {
             service: decoded.service,
             operation: decoded.operation.to_owned(),
@@ -420,7 +428,7 @@ impl ApiService {
     ) -> Result<Verified, Exception> {
         let origin = origin(parts);
         let plain = self.security.as_ref().filter(|_| !origin.is_tls);
-        let basic = targets::is_asked(parts)
+        let basic = targets::handles(parts)
             .then(|| targets::basic_credentials(parts))
             .flatten();
         let verify = || self.verifier.verify(&Head::of(parts), body, now());
@@ -470,7 +478,7 @@ impl ApiService {
         }
     }
 
-    /// The handler's answer, or ours if it panics or forgets the time.
+    /// Runs the handler. If it panics or misses its deadline, returns a server error instead.
     async fn handle(&self, call: Call, request_id: &str) -> Answer {
         // Created only at debug level. Log lines at higher levels name the request themselves.
         let span = debug_span!("call", request_id, operation = %call.operation, key = %call.principal.access_key_id);
@@ -484,7 +492,7 @@ impl ApiService {
                     panic = panic_text(&*panic),
                     "a call's handler panicked"
                 );
-                Exception::server("An internal error occurred; the log of this node has more under the request id.").into()
+                Exception::server("An internal error occurred. Search this node's log for the request id to see the details.").into()
             }
             Err(_) => {
                 error!(request_id, "a call's handler missed its deadline");
@@ -498,7 +506,7 @@ impl ApiService {
 
     fn record(&self, operation: &'static str, answer: &Answer, request_id: &str, started: Instant) {
         let (status, elapsed) = (answer.status, started.elapsed());
-        self.tally.count(operation, status, elapsed);
+        self.call_metrics.count(operation, status, elapsed);
         let elapsed_ms = elapsed.as_millis();
         match status {
             200 => debug!(request_id, operation, elapsed_ms, "call answered"),
@@ -527,7 +535,7 @@ pub(super) fn called_host(parts: &Parts) -> &str {
         .unwrap_or_default()
 }
 
-/// The moment of the past that the call looks at, if it names one.
+/// Parses the `X-Quorate-At` header of a point-in-time read.
 fn moment(parts: &Parts) -> Result<Option<At>, Exception> {
     let text = single(&parts.headers, &AT)?;
     text.map(|text| quorate_api::admin::moment(text, clock::wall()))
@@ -546,7 +554,8 @@ pub(super) fn check_size(parts: &Parts) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// A UUID, as AWS has it. It begins with the time (version 7 of RFC 9562), so that what the state remembers of calls is written in one place.
+/// Generates a request id, which is a UUID as in AWS. It starts with the time (version 7 of RFC 9562), so the state's records of
+/// recent requests are written next to each other.
 pub(super) fn request_id() -> String {
     uuid::Builder::from_unix_timestamp_millis(clock::wall().0, &entropy::bytes())
         .into_uuid()

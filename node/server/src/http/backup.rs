@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::body::busy;
-use super::outgoing::{Outgoing, Streaming};
+use super::response_body::{ResponseBody, Streaming};
 use crate::gateway::Saving;
 
 /// The source of the backup; in a node, the gateway.
@@ -23,11 +23,11 @@ pub type Saver =
     Arc<dyn Fn(Instant) -> BoxFuture<'static, Result<Saving, Exception>> + Send + Sync>;
 
 const PATH: &str = "/backup";
-/// Backups at once: each walks the whole state on a thread of its own, and keeps it from being freed.
+/// The most concurrent backups. Each walks the whole state on its own thread, and keeps that state in memory.
 const AT_ONCE: usize = 2;
 
 /// Whether the request is for a backup.
-pub(super) fn is_asked(parts: &Parts) -> bool {
+pub(super) fn handles(parts: &Parts) -> bool {
     parts.method == Method::GET && canonical_path(parts.uri.path()) == PATH
 }
 
@@ -48,14 +48,17 @@ impl Backups {
         }
     }
 
-    /// A backup as of now, for a request whose signature was checked.
-    pub(super) async fn send(&self, deadline: Instant) -> Result<Response<Outgoing>, Exception> {
+    /// Streams a backup of the current state. The caller has checked the request's signature.
+    pub(super) async fn send(
+        &self,
+        deadline: Instant,
+    ) -> Result<Response<ResponseBody>, Exception> {
         let room = Arc::clone(&self.room).try_acquire_owned().map_err(busy)?;
         let saving = (self.saver)(deadline).await?;
         let (stream, frames) = mpsc::channel(1);
         let ((keep, kept), stop) = (oneshot::channel(), self.stop.clone());
         let sending = async move {
-            // What keeps the connection busy is dropped with the rest.
+            // Hold the permit and the connection's `Busy` guard until this task ends.
             let _held: (OwnedSemaphorePermit, oneshot::Receiver<_>) = (room, kept);
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -63,7 +66,7 @@ impl Backups {
             }
         };
         let task = AbortOnDropHandle::new(tokio::spawn(sending));
-        let mut response = Response::new(Outgoing::Stream(Streaming {
+        let mut response = Response::new(ResponseBody::Stream(Streaming {
             frames,
             keep: Some(keep),
             _task: task,
@@ -76,7 +79,7 @@ impl Backups {
     }
 }
 
-/// Forwards the backup's bytes. The writer ends when this does.
+/// Forwards the backup's bytes to the response. The writer stops when this future is dropped.
 async fn pass_on(saving: Saving, stream: mpsc::Sender<Bytes>) {
     let Saving {
         mut pieces,

@@ -1,4 +1,4 @@
-//! A request's body: read whole, within its own limits and the memory that all bodies share.
+//! Reads a request's body into memory. It limits each body's size and time, and the memory of all bodies together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,28 +11,28 @@ use quorate_aws::exception::{Exception, Kind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 use tokio::time::{Instant, timeout_at};
 
-/// A body at most; the largest legal input, a task definition, has 64 KiB.
+/// The size limit of a body. The largest valid input, a task definition, has 64 KiB.
 pub(super) const BODY: usize = 1024 * 1024;
-/// For `PutLogEvents`, whose 1 MiB of messages grow by their JSON, and for `PutImage`.
+/// The size limit for `PutImage`, and for `PutLogEvents`, whose 1 MiB of messages is larger as JSON.
 pub(super) const LARGE_BODY: usize = 4 * BODY;
-/// Of a body over its limit, this much is read and dropped so that the client gets to read the refusal.
+/// How much of an oversized body is read and discarded, so that the client gets to read the error.
 const DISCARDED: usize = 32 * BODY;
-/// From a request's head to the end of its body: a full body at 100 KiB/s.
+/// The timeout for reading a body. It allows a body of the maximum size at 100 KiB/s.
 const BODY_TIME: Duration = Duration::from_secs(10);
-/// Held by all bodies at once, in KiB. This, not the number of connections, bounds a flood's memory.
+/// The memory for all bodies together, in KiB. This limit, not the number of connections, bounds memory use under a flood of requests.
 const BODIES_KIB: usize = 128 * 1024;
-/// What memory is counted in.
+/// The unit in which memory is reserved.
 const KIB: usize = 1024;
 
-/// The memory of all bodies. It is taken as bytes arrive, not as they are announced: announcing is free.
+/// The memory budget of all bodies. Memory is reserved as bytes arrive, because announcing a large `Content-Length` costs a client nothing.
 pub(super) struct Bodies {
     memory: Arc<Semaphore>,
-    /// How many have found no room.
+    /// How many bodies were refused for lack of memory.
     refused: AtomicU64,
 }
 
 /// A body and its share of the memory.
-pub(super) struct Whole {
+pub(super) struct BufferedBody {
     pub(super) bytes: Bytes,
     _share: Option<OwnedSemaphorePermit>,
 }
@@ -46,34 +46,34 @@ impl Default for Bodies {
     }
 }
 
-/// What has come of a body, in a buffer of its own. A piece is a part of the buffer that its connection read into, and would keep all of it: 8 KiB for a
-/// single byte.
+/// The bytes of a body that have arrived so far. They are copied, because each chunk is a slice of the connection's read buffer:
+/// a single byte would keep 8 KiB in memory.
 #[derive(Default)]
-struct Arrived {
+struct PartialBody {
     bytes: Vec<u8>,
-    /// As much memory as the buffer has.
+    /// The memory that is reserved for the buffer's capacity.
     share: Option<OwnedSemaphorePermit>,
 }
 
 impl Bodies {
-    /// The whole body.
+    /// Reads a whole body of up to [`BODY`] bytes.
     pub(super) async fn read(
         &self,
         body: impl Body<Data = Bytes> + Unpin,
         deadline: Instant,
-    ) -> Result<Whole, Exception> {
+    ) -> Result<BufferedBody, Exception> {
         self.read_up_to(BODY, body, deadline).await
     }
 
-    /// The same with another limit.
+    /// Reads a whole body of up to `limit` bytes.
     pub(super) async fn read_up_to(
         &self,
         limit: usize,
         mut body: impl Body<Data = Bytes> + Unpin,
         deadline: Instant,
-    ) -> Result<Whole, Exception> {
+    ) -> Result<BufferedBody, Exception> {
         let deadline = deadline.min(Instant::now() + BODY_TIME);
-        let (mut arrived, mut size) = (Arrived::default(), 0);
+        let (mut arrived, mut size) = (PartialBody::default(), 0);
         let refused = self.refused.load(Ordering::Relaxed);
         let late = |_| self.late(refused);
         while let Some(piece) = timeout_at(deadline, next(&mut body))
@@ -84,7 +84,7 @@ impl Bodies {
             if size > DISCARDED {
                 break;
             } else if size > limit {
-                arrived = Arrived::default();
+                arrived = PartialBody::default();
             } else {
                 self.put(&mut arrived, &piece)?;
             }
@@ -93,7 +93,7 @@ impl Bodies {
             let message = format!("The request body is larger than {limit} bytes.");
             return Err(Exception::new(Kind::RequestEntityTooLarge, message));
         }
-        Ok(Whole {
+        Ok(BufferedBody {
             bytes: arrived.bytes.into(),
             _share: arrived.share,
         })
@@ -109,14 +109,14 @@ impl Bodies {
         }
     }
 
-    /// Copies a piece behind what has come before it. Where the buffer has to grow, memory is taken first.
-    fn put(&self, arrived: &mut Arrived, piece: &[u8]) -> Result<(), Exception> {
+    /// Appends a chunk to the buffer. If the buffer has to grow, the memory is reserved first.
+    fn put(&self, arrived: &mut PartialBody, piece: &[u8]) -> Result<(), Exception> {
         let size = arrived.bytes.len();
         let share = arrived.share.as_ref();
         let has_kib = share.map_or(0, OwnedSemaphorePermit::num_permits);
         let needs_kib = (size + piece.len()).div_ceil(KIB);
         if needs_kib > has_kib {
-            // Twice as large each time, so that a body in many pieces is not moved for each of them.
+            // Double the capacity, so that the buffer is not reallocated for every chunk.
             let kib = needs_kib.max((2 * has_kib).min(
                 if needs_kib > BODY / KIB {
                     LARGE_BODY
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn a_body_takes_as_much_memory_as_it_holds_and_gives_it_back() {
         const PIECE: [u8; 500] = [b'x'; 500];
-        let (bodies, mut arrived) = (Bodies::default(), Arrived::default());
+        let (bodies, mut arrived) = (Bodies::default(), PartialBody::default());
         let taken = |bodies: &Bodies| (BODIES_KIB - bodies.memory.available_permits()) * KIB;
         for count in 1..=BODY / PIECE.len() {
             bodies.put(&mut arrived, &PIECE).unwrap();

@@ -26,35 +26,35 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::outgoing::Outgoing;
+use super::response_body::ResponseBody;
 use crate::security::{Security, TLS_HANDSHAKE};
 
-/// Answers one request; never fails, for a failure is an answer too.
+/// Handles one request. It cannot fail, because errors are returned as HTTP responses.
 pub(super) type Responder =
-    Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Outgoing>> + Send + Sync>;
+    Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<ResponseBody>> + Send + Sync>;
 
 /// Open connections of all callers. Each costs a few kilobytes while idle; a call's memory has its own limit.
 const CONNECTIONS: usize = 4096;
-/// Of one address, so that one host cannot take all of them. Loopback is exempt: there the host is our own.
+/// The most connections from one address, so that one host cannot take them all. Loopback is exempt, because it is our own host.
 const CONNECTIONS_PER_ADDRESS: usize = 100;
-/// What hyper holds of a head. Larger than our own limit, so that a head a little too large gets a well-formed answer.
+/// The size of hyper's buffer for request headers. It exceeds our own limit, so that slightly oversized headers get a well-formed error.
 const HEAD_BUFFER: usize = 64 * 1024;
 /// Calls at once on one HTTP/2 connection.
 const STREAMS: u32 = 100;
-/// Accepting fails when we are out of file descriptors, and would fail again at once.
+/// The pause after a failed `accept`. It fails when the process is out of file descriptors, and would fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a closing server waits for calls under way; a call's own deadline is shorter in all but the worst case.
 const DRAIN_TIME: Duration = Duration::from_secs(10);
 
-/// How long a client may take over what only it can do.
+/// The timeouts for slow and idle clients.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timeouts {
-    /// From the first byte of a request to the end of its head; also from the connection's start to its first request.
+    /// The time for a request's headers to arrive. It counts from their first byte, or for the first request from the start of the connection.
     pub(super) head: Duration,
-    /// Between two requests. Longer than the SDKs keep a connection that they do not use, so that they close it first.
+    /// The idle time allowed between requests. It is longer than the SDKs' idle timeout, so that they close the connection first.
     pub(super) idle: Duration,
-    /// How often a connection looks at the two times above: a slow client is gone that much late at most.
-    pub(super) look: Duration,
+    /// How often `head` and `idle` are checked. A slow client is disconnected at most this much late.
+    pub(super) check_every: Duration,
 }
 
 impl Default for Timeouts {
@@ -62,19 +62,19 @@ impl Default for Timeouts {
         Self {
             head: Duration::from_secs(10),
             idle: Duration::from_secs(60),
-            look: Duration::from_secs(2),
+            check_every: Duration::from_secs(2),
         }
     }
 }
 
-/// One of the listeners, and who answers on it.
+/// The handler and the settings of one listener.
 #[derive(Clone)]
 pub(super) struct Service {
     /// Tells the listeners apart in metrics.
     pub(super) name: &'static str,
     pub(super) responder: Responder,
     pub(super) timeouts: Timeouts,
-    /// With it, clients may also use TLS.
+    /// If this is set, clients may also use TLS.
     pub(super) security: Option<Arc<Security>>,
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn accept(listener: TcpListener, service: Service, stop: Cancel
             Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => match OpenConnections::admit(&open_connections, peer.ip().to_canonical()) {
-                    Ok(place) => drop(connections.spawn(serve(stream, service.clone(), stop.clone(), place))),
+                    Ok(slot) => drop(connections.spawn(serve(stream, service.clone(), stop.clone(), slot))),
                     Err(reason) => {
                         counter!("quorate_connections_refused_total", "listener" => service.name, "reason" => reason).increment(1);
                         debug!(%peer, reason, "connection refused");
@@ -121,11 +121,11 @@ pub(super) async fn accept(listener: TcpListener, service: Service, stop: Cancel
     }
 }
 
-/// One connection from its first byte to its last.
-async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, place: Place) {
+/// Serves one connection until it closes.
+async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, slot: ConnectionSlot) {
     // Answers are small and complete: waiting to fill a packet would only delay them.
     if let Err(error) = stream.set_nodelay(true) {
-        debug!(%error, "connection without nodelay");
+        debug!(%error, "could not set TCP_NODELAY on a connection");
     }
     let activity = Arc::new(Activity::default());
     let opened = stop
@@ -138,7 +138,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
         return debug!("connection closed before its handshake was done");
     };
     let origin = Origin {
-        address: place.address,
+        address: slot.address,
         is_tls: matches!(stream, Either::Left(_)),
     };
     let respond = service_fn(|mut request: Request<Incoming>| {
@@ -152,7 +152,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
         }
     });
     let builder = builder();
-    let io = TokioIo::new(Felt {
+    let io = TokioIo::new(TrackedStream {
         stream,
         activity: Arc::clone(&activity),
     });
@@ -170,7 +170,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
                 is_closing = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = sleep(service.timeouts.look) => match activity.verdict(service.timeouts) {
+            () = sleep(service.timeouts.check_every) => match activity.verdict(service.timeouts) {
                 Verdict::Fine => {}
                 Verdict::Idle if !is_closing => {
                     is_closing = true;
@@ -203,7 +203,7 @@ async fn handshake(stream: TcpStream, service: &Service) -> io::Result<Stream> {
 
 fn builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // The times are ours (`Activity`): hyper knows only one for the head of a request and the pause before it.
+    // `Activity` enforces the timeouts, because hyper has a single timeout for both a request's headers and the idle time before them.
     builder
         .http1()
         .header_read_timeout(None)
@@ -236,7 +236,10 @@ impl OpenConnections {
         }
     }
 
-    fn admit(open_connections: &Arc<Self>, address: IpAddr) -> Result<Place, &'static str> {
+    fn admit(
+        open_connections: &Arc<Self>,
+        address: IpAddr,
+    ) -> Result<ConnectionSlot, &'static str> {
         let mut addresses = open_connections.addresses.lock();
         if addresses.total >= CONNECTIONS {
             return Err("total");
@@ -248,20 +251,20 @@ impl OpenConnections {
         *of_address += 1;
         addresses.total += 1;
         open_connections.open.set(addresses.total as f64);
-        Ok(Place {
+        Ok(ConnectionSlot {
             open_connections: Arc::clone(open_connections),
             address,
         })
     }
 }
 
-/// A connection's place in the census, given back when it ends.
-struct Place {
+/// Counts a connection in [`OpenConnections`] until it is dropped.
+struct ConnectionSlot {
     open_connections: Arc<OpenConnections>,
     address: IpAddr,
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut addresses = self.open_connections.addresses.lock();
         addresses.total -= 1;
@@ -275,18 +278,18 @@ impl Drop for Place {
     }
 }
 
-/// A connection's activity, which distinguishes a slow or abandoned one from a working one.
+/// Tracks what a connection is doing, to detect slow and idle clients.
 struct Activity {
     phase: Mutex<Phase>,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Phase {
-    /// No request yet, since the connection began or since the first byte of the next request's head.
+    /// Waiting for a request's headers, since the connection opened or since their first byte arrived.
     Head { since: Instant },
-    /// Calls under way; their own deadlines bound them. `is_multiplexed` if a byte need not begin a head (HTTP/2).
+    /// Calls are in progress, and their own deadlines apply. `is_multiplexed` means HTTP/2, where incoming bytes need not start a request.
     Busy { calls: usize, is_multiplexed: bool },
-    /// Nothing under way.
+    /// No call is in progress.
     Idle {
         since: Instant,
         is_multiplexed: bool,
@@ -295,9 +298,9 @@ enum Phase {
 
 enum Verdict {
     Fine,
-    /// May be closed in good order.
+    /// The connection has been idle for too long, and is closed gracefully.
     Idle,
-    /// Sends a head so slowly that it is not waited for.
+    /// The client sends its headers too slowly, and is disconnected.
     Stuck,
 }
 
@@ -334,7 +337,7 @@ impl Activity {
     }
 }
 
-/// A call under way.
+/// A guard that marks a connection as busy during one call.
 pub(super) struct Busy(Arc<Activity>);
 
 impl Busy {
@@ -375,13 +378,13 @@ impl Drop for Busy {
     }
 }
 
-/// A stream that tells the periodic tick when bytes arrive.
-struct Felt {
+/// A stream that notifies [`Activity`] when bytes arrive.
+struct TrackedStream {
     stream: Stream,
     activity: Arc<Activity>,
 }
 
-impl AsyncRead for Felt {
+impl AsyncRead for TrackedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -396,7 +399,7 @@ impl AsyncRead for Felt {
     }
 }
 
-impl AsyncWrite for Felt {
+impl AsyncWrite for TrackedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

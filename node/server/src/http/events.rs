@@ -1,5 +1,5 @@
-//! `GET /events`: what happens in the cluster, as server-sent events. Each carries the point behind it, with which a reader goes on at any
-//! node; a comment every now and then carries it too, so that a reader who hears little does not fall behind what is kept.
+//! `GET /events` streams the cluster's events as server-sent events. Each event carries a cursor, with which a reader can resume
+//! at any node. Periodic comments carry the cursor too, so that it does not expire for a reader that gets few events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::body::busy;
-use super::outgoing::{Outgoing, Streaming};
-use crate::gateway::{From, Seen, WatchAsk};
+use super::response_body::{ResponseBody, Streaming};
+use crate::gateway::{From, WatchItem, WatchRequest};
 
 /// Opens a stream of events; in a node, the gateway.
 pub type Watcher = Arc<
-    dyn Fn(WatchAsk) -> BoxFuture<'static, Result<BoxStream<'static, Seen>, Exception>>
+    dyn Fn(WatchRequest) -> BoxFuture<'static, Result<BoxStream<'static, WatchItem>, Exception>>
         + Send
         + Sync,
 >;
@@ -37,15 +37,15 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 const READERS: usize = 256;
 /// Events buffered between a reader's task and its connection. Later ones cost no memory.
 const FRAMES: usize = 16;
-/// A reader who takes nothing for so long is gone.
+/// A client that reads nothing for this long is disconnected.
 const READER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether the request is for the stream.
-pub(super) fn is_asked(parts: &Parts) -> bool {
+pub(super) fn handles(parts: &Parts) -> bool {
     parts.method == Method::GET && canonical_path(parts.uri.path()) == PATH
 }
 
-/// Tells readers.
+/// Serves event streams.
 pub(super) struct Events {
     watcher: Watcher,
     readers: Arc<Semaphore>,
@@ -62,13 +62,13 @@ impl Events {
         }
     }
 
-    /// The stream that a request, whose signature was checked, asks for. It ends when `refused` does.
+    /// Opens the requested stream. The caller has checked the signature. The stream ends when `refused` completes.
     pub(super) async fn stream(
         &self,
         parts: &Parts,
         deadline: Instant,
         refused: impl Future<Output = ()> + Send + 'static,
-    ) -> Result<Response<Outgoing>, Exception> {
+    ) -> Result<Response<ResponseBody>, Exception> {
         let ask = read(parts, deadline)?;
         let room = Arc::clone(&self.readers)
             .try_acquire_owned()
@@ -77,8 +77,8 @@ impl Events {
         let (stream, frames) = mpsc::channel(FRAMES);
         let (keep, kept) = oneshot::channel();
         let (stop, left) = (self.stop.clone(), stream.clone());
-        let telling = async move {
-            // What keeps the connection busy is dropped with the rest.
+        let sending = async move {
+            // Hold the permit and the connection's `Busy` guard until this task ends.
             let _held: (OwnedSemaphorePermit, oneshot::Receiver<_>) = (room, kept);
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -87,8 +87,8 @@ impl Events {
                 () = send_all(seen, stream) => {}
             }
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(telling));
-        let mut response = Response::new(Outgoing::Stream(Streaming {
+        let task = AbortOnDropHandle::new(tokio::spawn(sending));
+        let mut response = Response::new(ResponseBody::Stream(Streaming {
             frames,
             keep: Some(keep),
             _task: task,
@@ -101,13 +101,13 @@ impl Events {
 }
 
 /// Sends events until the stream ends or the client disconnects.
-pub(super) async fn send_all(mut seen: BoxStream<'static, Seen>, stream: mpsc::Sender<Bytes>) {
+pub(super) async fn send_all(mut seen: BoxStream<'static, WatchItem>, stream: mpsc::Sender<Bytes>) {
     while let Some(seen) = seen.next().await {
         let frame = match seen {
-            Seen::At(point) => quiet(point),
-            Seen::Event { point, kind, body } => event(point, kind, &body),
-            Seen::Gap(gap) => gap_reported(&gap),
-            Seen::End(point) => end(point),
+            WatchItem::At(point) => quiet(point),
+            WatchItem::Event { point, kind, body } => event(point, kind, &body),
+            WatchItem::Gap(gap) => gap_reported(&gap),
+            WatchItem::End(point) => end(point),
         };
         if !matches!(
             timeout(READER_TIMEOUT, stream.send(frame)).await,
@@ -133,14 +133,14 @@ fn gap_reported(gap: &Exception) -> Bytes {
     [b"event: gap\ndata: ", &body[..], b"\n\n"].concat().into()
 }
 
-/// Without it, a reader who wanted no more than what was there could not tell the end from a node that ends.
+/// The last frame of a stream with `follow=false`. It lets the reader tell a complete stream from a node that stopped.
 fn end(point: Point) -> Bytes {
     format!("id: {point}\nevent: end\ndata: {{}}\n\n").into()
 }
 
 /// Parses the query and the header.
-pub(super) fn read(parts: &Parts, deadline: Instant) -> Result<WatchAsk, Exception> {
-    let mut ask = WatchAsk {
+pub(super) fn read(parts: &Parts, deadline: Instant) -> Result<WatchRequest, Exception> {
+    let mut ask = WatchRequest {
         from: From::Now,
         cluster: None,
         kind: None,
@@ -153,11 +153,11 @@ pub(super) fn read(parts: &Parts, deadline: Instant) -> Result<WatchAsk, Excepti
     let query = parts.uri.query().unwrap_or_default();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let value = percent_decode_str(value)
-            .decode_utf8()
-            .map_err(|_| Exception::invalid_parameter(format!("{name} is not text.")))?;
+        let value = percent_decode_str(value).decode_utf8().map_err(|_| {
+            Exception::invalid_parameter(format!("The parameter {name} is not valid UTF-8."))
+        })?;
         match (name, value.as_ref()) {
-            // The header is newer: browsers and the like repeat the first request with it.
+            // `Last-Event-ID` takes precedence: a browser reconnects by repeating its first request with that header.
             ("after", _) if ask.from != From::Now => {}
             ("after", "kept") => ask.from = From::Kept,
             ("after", text) => ask.from = From::Point(point(text)?),

@@ -14,7 +14,7 @@ use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
 use super::connection::{self, Service, Timeouts};
-use super::outgoing::Outgoing;
+use super::response_body::ResponseBody;
 use crate::telemetry::Metrics;
 
 /// How often histograms are drained without a scrape, so that their samples do not pile up.
@@ -30,7 +30,7 @@ pub struct Check {
 }
 
 impl Check {
-    /// A check that holds if `is_fine`, and says `trouble` otherwise.
+    /// A check that passes if `is_fine`, and otherwise fails with the message `trouble`.
     pub fn new(name: &'static str, is_fine: bool, trouble: impl Into<String>) -> Self {
         Self {
             name,
@@ -39,7 +39,7 @@ impl Check {
     }
 }
 
-/// Looks at everything that must hold; called for each `/readyz`, so it must not wait for anything.
+/// Runs all readiness checks. It is called for each `/readyz`, so it must not block.
 pub type Checks = Arc<dyn Fn() -> Vec<Check> + Send + Sync>;
 
 /// Serves until `stop` is cancelled.
@@ -52,7 +52,7 @@ pub async fn serve(
     let scraped = metrics.clone();
     let responder: connection::Responder = Arc::new(move |request: Request<Incoming>| {
         let response = respond(request.method(), request.uri(), &scraped, &ready);
-        let response = response.map(Outgoing::from);
+        let response = response.map(ResponseBody::from);
         async move { response }.boxed()
     });
     let service = Service {
@@ -86,7 +86,7 @@ fn respond(method: &Method, uri: &Uri, metrics: &Metrics, ready: &Checks) -> Res
     }
 }
 
-/// 200 if every check holds that is not excluded. The list is shown if asked for, and whenever something is wrong.
+/// Responds with 200 if all checks pass, ignoring the excluded checks. The checks are listed with `?verbose`, or if any fails.
 fn readiness(checks: &[Check], query: &str) -> Response<Full<Bytes>> {
     let parameters = || {
         query

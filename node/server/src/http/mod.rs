@@ -1,22 +1,28 @@
-//! The API listener: bytes in, a validated [`Call`] out, and the response in the caller's protocol.
+//! The API listener. It turns an HTTP request into a validated [`Call`], and encodes the response in the caller's protocol.
 //!
-//! `connection` owns sockets and their limits, `api_service` one request, `body` its bytes, `protocol` the wire formats, `tally` the metrics,
-//! `events` and `backup` the two streams, `console` the web console, and `health` the health listener. This is the only module of the server that uses hyper.
+//! - `connection` accepts sockets and limits them.
+//! - `api_service` handles one request. Start reading there.
+//! - `body` reads request bodies, and `protocol` implements the wire formats.
+//! - `events` and `backup` serve the two streaming responses.
+//! - `console` serves the web console, and `health` the health listener.
+//! - `call_metrics` counts and times calls.
+//!
+//! This is the only module of the server that serves HTTP with hyper.
 
 mod api_service;
 mod backup;
 mod body;
+mod call_metrics;
 mod connection;
 mod console;
 mod data_channel;
 mod events;
 pub mod health;
-mod outgoing;
 mod principal;
 mod protocol;
 mod registry;
+mod response_body;
 mod subscribers;
-mod tally;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -54,9 +60,9 @@ pub struct HttpConfig {
     pub account: String,
     /// Access keys from the settings, beside the stored ones.
     pub access_keys: Vec<AccessKey>,
-    /// Without it, the listener serves only plain HTTP.
+    /// The node's certificates and audit log. Without them, the listener serves only plain HTTP.
     pub security: Option<Arc<Security>>,
-    /// Without it, there are no exec sessions.
+    /// Connects exec sessions to agents. Without it, there are no exec sessions.
     pub monitor: Option<Arc<Monitor>>,
     /// The state and the key file, for sessions. Without them, there is no web console and no registry.
     pub console: Option<Gateway>,
@@ -68,11 +74,11 @@ pub struct HttpConfig {
 pub struct Handlers {
     /// Answers calls.
     pub call: Handler,
-    /// Tells what happens.
+    /// Opens event streams.
     pub watch: Watcher,
     /// Makes backups.
     pub save: Saver,
-    /// Knows who else may call.
+    /// Looks up stored access keys and session credentials.
     pub key: KeyFinder,
 }
 

@@ -8,14 +8,14 @@ use quorate_aws::sigv4::is_access_key;
 use super::api_service::{ApiService, origin};
 use crate::gateway::{CallContext, Principal};
 
-/// Its token is the proof.
+/// The only operation that needs no signature. The identity token in its input authenticates the caller.
 pub(super) const UNSIGNED_OPERATION: &str = "AssumeRoleWithWebIdentity";
 
 pub(super) fn needs_no_signature(form: &[u8]) -> bool {
     query::action(form).is_some_and(|action| action == UNSIGNED_OPERATION)
 }
 
-/// It has no rights.
+/// The principal of an unsigned request. It has no permissions.
 pub(super) fn anonymous(parts: &Parts) -> Principal {
     let context = CallContext {
         source_ip: Some(origin(parts).address),
@@ -32,7 +32,8 @@ pub(super) fn anonymous(parts: &Parts) -> Principal {
 }
 
 impl ApiService {
-    /// Whom a registry password or a cookie stands for, unless it has expired or what began it is gone.
+    /// The principal of the session in a registry password or a cookie. Returns `None` if the session has expired, or if the
+    /// access key or provider that started it is gone.
     pub(super) fn principal_of(&self, parts: &Parts, session: Session) -> Option<Principal> {
         let gateway = self.gateway.as_ref()?;
         let (state, now) = (

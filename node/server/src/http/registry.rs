@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::api_service::{ApiService, called_host, check_size, origin};
 use super::body::busy;
-use super::outgoing::{Outgoing, Streaming};
+use super::response_body::{ResponseBody, Streaming};
 use super::targets::basic_credentials;
 use crate::gateway::{Principal, caller};
 use crate::registry::{Body, Registry, RegistryError, exception};
@@ -33,8 +33,8 @@ const STALL: Duration = Duration::from_secs(120);
 /// The rest of a refused body is read for this long, so that its sender gets the error and not a reset.
 const DISCARD_TIME: Duration = Duration::from_secs(5);
 
-/// A signed request is of a REST service of AWS.
-pub(super) fn is_asked(parts: &Parts) -> bool {
+/// Whether the request is for the registry. A signed request under `/v2` is for an AWS REST service instead.
+pub(super) fn handles(parts: &Parts) -> bool {
     let path = parts.uri.path();
     (path == "/v2" || path.starts_with("/v2/"))
         && !parts
@@ -43,8 +43,8 @@ pub(super) fn is_asked(parts: &Parts) -> bool {
             .is_some_and(|it| it.as_bytes().starts_with(b"AWS"))
 }
 
-/// After an error it ends early, which the client sees by the length.
-fn streamed(mut content: Content, place: Option<OwnedSemaphorePermit>) -> Outgoing {
+/// Streams a blob as a response body. After a read error the body ends early, which the client detects by its length.
+fn streamed(mut content: Content, place: Option<OwnedSemaphorePermit>) -> ResponseBody {
     let ((sender, frames), (keep, kept)) = (mpsc::channel(1), oneshot::channel());
     let task = tokio::spawn(async move {
         let _held = (kept, place);
@@ -58,7 +58,7 @@ fn streamed(mut content: Content, place: Option<OwnedSemaphorePermit>) -> Outgoi
             }
         }
     });
-    Outgoing::Stream(Streaming {
+    ResponseBody::Stream(Streaming {
         frames,
         keep: Some(keep),
         _task: AbortOnDropHandle::new(task),
@@ -70,13 +70,14 @@ impl ApiService {
         self.gateway.as_ref()?.registry.get()
     }
 
-    /// It goes on if the client gives up, so that a retry finds a layer whose replication took too long. Each step has a timeout.
+    /// Handles a registry request in its own task. The task continues if the client disconnects, so that a retry finds a layer
+    /// whose replication took too long. Each step has a timeout.
     pub(super) async fn serve_registry(
         self: &Arc<Self>,
         registry: &Arc<Registry>,
         parts: Parts,
         body: Incoming,
-    ) -> Response<Outgoing> {
+    ) -> Response<ResponseBody> {
         let (this, registry) = (Arc::clone(self), Arc::clone(registry));
         let answered = tokio::spawn(Box::pin(async move {
             this.answer_registry(&registry, &parts, body).await
@@ -93,7 +94,7 @@ impl ApiService {
         registry: &Registry,
         parts: &Parts,
         body: Incoming,
-    ) -> Response<Outgoing> {
+    ) -> Response<ResponseBody> {
         let (mut body, mut place) = (
             body.into_data_stream()
                 .map_err(|_| BlobError::Interrupted)
@@ -189,7 +190,8 @@ impl ApiService {
             .await
     }
 
-    /// Whether it has this node's port and a name in its certificate. On port 443 a wildcard could as well be another registry.
+    /// Whether `host` has this node's API port and a name in its certificate. On port 443 a wildcard match does not count,
+    /// because it could be another registry.
     fn is_own_host(&self, host: &str) -> Option<bool> {
         let (certificate, consensus) = (
             &self.security.as_ref()?.api,
@@ -208,7 +210,8 @@ impl ApiService {
         )
     }
 
-    /// Handlers write the registry's host in Amazon's form. Inside a user's text the quotes are escaped, so that is left alone.
+    /// Replaces the Amazon-style registry host that handlers write with this cluster's host. Users' strings are not affected,
+    /// because their quotes are escaped.
     pub(super) async fn with_public_host(&self, parts: &Parts, body: Bytes) -> Bytes {
         let text = String::from_utf8_lossy(&body);
         if let Some(member) = [r#""repositoryUri":""#, r#""proxyEndpoint":"https://"#]
@@ -228,7 +231,7 @@ impl ApiService {
     }
 
     /// `GET /backup?blob=FILE-NAME`, for a caller that may save backups.
-    pub(super) async fn send_blob(&self, query: &str) -> Result<Response<Outgoing>, Exception> {
+    pub(super) async fn send_blob(&self, query: &str) -> Result<Response<ResponseBody>, Exception> {
         let find = || {
             let digest = Digest::of_file_name(query.strip_prefix("blob=")?)?;
             let blob: Blob = self

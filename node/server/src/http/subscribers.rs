@@ -1,4 +1,4 @@
-//! What a topic's subscribers fetch without a signature: the signing certificate, and the links that confirm and unsubscribe.
+//! Serves the unsigned requests of SNS subscribers: the signing certificate, and the links that confirm and unsubscribe.
 
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
@@ -10,9 +10,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::api_service::{ApiService, CALL_TIME, check_size, now, origin};
-use super::outgoing::Outgoing;
 use super::principal;
 use super::protocol::{Refusal, WireFormat};
+use super::response_body::ResponseBody;
 use crate::clock;
 use crate::gateway::{Answer, Call, Service};
 
@@ -21,7 +21,7 @@ fn action(parts: &Parts) -> Option<String> {
         .filter(|action| action == "ConfirmSubscription" || action == "Unsubscribe")
 }
 
-pub(super) fn is_asked(parts: &Parts) -> bool {
+pub(super) fn handles(parts: &Parts) -> bool {
     parts.method == Method::GET
         && (parts.uri.path().starts_with("/SimpleNotificationService-")
             || parts.uri.path() == "/" && action(parts).is_some())
@@ -32,7 +32,7 @@ impl ApiService {
         &self,
         parts: &Parts,
         request_id: &str,
-    ) -> Response<Outgoing> {
+    ) -> Response<ResponseBody> {
         let action = action(parts);
         let answer = match (
             self.check_transport(parts)
@@ -49,7 +49,7 @@ impl ApiService {
                 .filter(|key| key.path() == parts.uri.path())
             {
                 Some(key) => {
-                    let mut response = Response::new(Outgoing::Whole(key.certificate.into()));
+                    let mut response = Response::new(ResponseBody::Whole(key.certificate.into()));
                     response
                         .headers_mut()
                         .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));

@@ -25,7 +25,7 @@ const LABELS: [(&str, &str); 7] = [
     ("zone", "availabilityZone"),
 ];
 
-pub(super) fn is_asked(parts: &Parts) -> bool {
+pub(super) fn handles(parts: &Parts) -> bool {
     parts.method == Method::GET && canonical_path(parts.uri.path()) == PATH
 }
 

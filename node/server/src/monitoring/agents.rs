@@ -1,4 +1,5 @@
-//! The RPCs of agents. Each call is attributed to an instance before anything is taken from it.
+//! The RPCs with which agents send logs and metrics, and attach to exec sessions. Each call must identify a registered instance
+//! before its data is accepted.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ use crate::security::Connection;
 pub(super) struct AgentService(pub(super) Arc<Monitor>);
 
 impl AgentService {
-    /// By its key if it has one, as for its session. Otherwise by its registration token.
+    /// Identifies the calling instance by its TLS key, as the agent's session does. An agent without a key is identified by its
+    /// registration token.
     fn instance(&self, key: Option<PublicKey>, token: &str) -> Result<InstanceId, Status> {
         let state = self.0.consensus.state();
         let id = match key {

@@ -1,4 +1,4 @@
-//! Takes blocks from agents: gives each its group and stream, and stores it on two nodes.
+//! Ingests blocks of log lines from agents. It assigns each block its log group and stream, and stores it on two nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ const COPIES: usize = 2;
 const DESTINATIONS_MAX: usize = 50_000;
 const CONSENSUS_WAIT: Duration = Duration::from_secs(5);
 
-/// By instance, task and container. Each holds for one revision of the table, which has groups, streams and policies.
+/// Caches each container's log destination, by instance, task and container. An entry is valid for one revision of the state's
+/// table, which holds the groups, streams and policies.
 pub(super) type Destinations = BTreeMap<(InstanceId, String, String), (u64, Destination)>;
 
 impl Monitor {
@@ -61,7 +62,9 @@ impl Monitor {
         self.store_new(stored).await
     }
 
-    /// Creates the group if needed. The notice is kept only for the first block, and when the group changes. `is_current` records that this shipment has passed a read barrier.
+    /// Resolves a block's log group and stream, and creates the group if needed. The destination's notice for the user is
+    /// returned only for the first block, or when the group changes. `is_current` records that this shipment has passed a read
+    /// barrier.
     async fn destination(
         &self,
         id: InstanceId,
@@ -113,7 +116,7 @@ impl Monitor {
                     known.insert(key, (state.table().revision(), destination.clone()));
                     return Ok(finish(destination));
                 }
-                // It is rejected if another node has just created the group.
+                // The command is rejected if another node has just created the group.
                 Err(MissingGroup(command)) => drop(
                     self.consensus
                         .submit(
@@ -150,7 +153,7 @@ impl Monitor {
         Ok(())
     }
 
-    /// Stores blocks here and on one other node, or on whichever two take them.
+    /// Stores blocks on two nodes, preferring this node. If a node fails, the next is tried.
     async fn replicate(self: &Arc<Self>, blocks: Vec<Block>) -> Result<(), Status> {
         let status = self.consensus.status();
         let spread = blocks

@@ -1,4 +1,4 @@
-//! Answers requests from what this node holds, and keeps its log store within retention.
+//! Answers queries from this node's own logs and metrics, and enforces the retention of its log store.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use tonic::{Request, Response, Status};
 
 use super::{Monitor, unavailable};
 
-/// A node whose state is further behind the caller's does not answer for its logs: it might not know a group.
+/// How long this node waits for its state to catch up with the caller's. If it is still behind, the request fails, because the
+/// node might not know a log group.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// A scan returns a partial page after this long.
 const SCAN_TIME: Duration = Duration::from_secs(1);
@@ -41,7 +42,7 @@ impl Monitor {
         let (mut reply, index, now_ms) =
             (NodeReply::default(), request.applied_index, self.now_ms());
         match request.kind.ok_or_else(|| {
-            Status::unimplemented("this node does not know the request; upgrade it")
+            Status::unimplemented("this node does not support the request; upgrade the node")
         })? {
             Kind::Append(shipment) => {
                 self.with_store(&self.appends, index, move |store, _| {
@@ -88,7 +89,9 @@ impl Monitor {
             Kind::AddKeys(_)
                 if !quorate_api::security::Settings::of(&self.consensus.state()).is_closed =>
             {
-                return Err(Status::permission_denied("the cluster is not closed"));
+                return Err(Status::permission_denied(
+                    "the cluster is not closed; run `quorate secure` first",
+                ));
             }
             Kind::AddKeys(text) => self.add_to_key_file(text).await?,
             Kind::Session(request) => reply.has_agent = self.sessions.pass_to_agent(request),

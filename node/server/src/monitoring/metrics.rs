@@ -1,4 +1,5 @@
-//! Feeds this node's series, shares points with the other nodes, and renders the use of tasks for Prometheus.
+//! Records metric points in this node's time series, shares them with the other nodes, and renders the tasks' resource usage for
+//! Prometheus.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tonic::Status;
 use super::Monitor;
 
 const SHARE_EVERY: Duration = Duration::from_secs(1);
-/// Twice for each of the finest buckets, so that none is skipped.
+/// How often the state is sampled: twice per shortest bucket, so that no bucket is skipped.
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 /// An agent's report is shown for this long: three of its intervals.
 const USAGE_KEPT_MS: i64 = 15_000;
@@ -46,7 +47,7 @@ const TASK_GAUGES: [TaskGauge; 6] = [
     ),
     (
         "quorate_task_cpu_utilization_ratio",
-        "The same as a part of what it reserves.",
+        "CPU that a task uses, as a fraction of its reservation.",
         |_, labels| labels.cpu_percent / 100.0,
     ),
     (
@@ -56,17 +57,17 @@ const TASK_GAUGES: [TaskGauge; 6] = [
     ),
     (
         "quorate_task_memory_utilization_ratio",
-        "The same as a part of what it reserves.",
+        "Memory that a task uses, as a fraction of its reservation.",
         |_, labels| labels.memory_percent / 100.0,
     ),
     (
         "quorate_task_network_receive_bytes_per_second",
-        "What a task receives.",
+        "Network traffic that a task receives.",
         |usage, _| usage.received_bytes_per_s,
     ),
     (
         "quorate_task_network_transmit_bytes_per_second",
-        "What a task sends.",
+        "Network traffic that a task sends.",
         |usage, _| usage.sent_bytes_per_s,
     ),
 ];
@@ -77,7 +78,8 @@ impl Monitor {
         counter!("quorate_metric_points_dropped_total").increment(dropped as u64);
     }
 
-    /// Skips points that could be counted twice. A bucket with too few samples loses to another node's, and one with too many would win.
+    /// Adds points from another node, unless series were copied a moment ago and may already include them. Reads prefer the node
+    /// whose bucket has the most samples, so a missing point is harmless and a duplicate is not.
     pub(super) fn add_shared(&self, points: &[Series]) {
         if self
             .restored_at
@@ -96,7 +98,7 @@ impl Monitor {
             .for_each(|series| unsent.add_series(series));
     }
 
-    /// Drops those beyond the limit on custom metrics.
+    /// Adds custom metrics on all nodes. Series beyond the limit on custom metrics are dropped.
     pub(super) fn add_custom(&self, mut points: Vec<Series>) {
         let dropped = self.series.read().drop_surplus(&mut points);
         counter!("quorate_metric_points_dropped_total").increment(dropped as u64);
@@ -132,7 +134,7 @@ impl Monitor {
         );
     }
 
-    /// Points that a node misses are not sent again; reads take each bucket from the node that has most of it.
+    /// Sends new points to the other nodes. Missed points are not resent, because reads take each bucket from the node with the most samples.
     pub(super) async fn share_points(self: &Arc<Self>) {
         let share = async {
             loop {
@@ -183,11 +185,13 @@ impl Monitor {
         });
         let has_peers = !join_all(copies).await.is_empty();
         if self.is_restoring.swap(false, Ordering::Relaxed) && has_peers {
-            tracing::warn!("no node gave a copy of its metrics; this node starts without history");
+            tracing::warn!(
+                "could not copy the metrics of any other node; this node starts without metric history"
+            );
         }
     }
 
-    /// A rolling restart waits for `/readyz`, and must not stop the next node before this one has the series.
+    /// Whether copying the series has finished. A rolling restart waits for `/readyz`, and must not stop the next node before then.
     pub(crate) fn is_ready(&self) -> bool {
         !self.is_restoring.load(Ordering::Relaxed)
     }
@@ -209,7 +213,7 @@ impl Monitor {
         }
     }
 
-    /// Adds the metrics that follow from the state, and forgets what is old.
+    /// Periodically records the metrics that derive from the state, and expires old data.
     pub(super) async fn sample_state(&self) {
         let mut ticks = interval(SAMPLE_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -230,7 +234,8 @@ impl Monitor {
         }
     }
 
-    /// The use of the tasks whose agents report to this node, in Prometheus's text format. Also updates the figures of the stores.
+    /// The resource usage of the tasks whose agents report to this node, in Prometheus's text format. Also updates the metrics of
+    /// the log and series stores.
     pub(crate) fn render_for_prometheus(&self) -> String {
         let stats = self
             .store

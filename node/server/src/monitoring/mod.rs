@@ -56,38 +56,38 @@ pub(crate) struct Settings {
     pub(crate) connect: Connect,
 }
 
-/// One node's part.
+/// This node's log store, metric series and exec sessions.
 pub struct Monitor {
     consensus: Consensus,
     settings: Settings,
     runtime: Handle,
     /// Cancelled when the node closes its last listener.
     stop: CancellationToken,
-    /// Set once its index has been read, which does not delay the node's start.
+    /// The log store. It is set once its index has been read in the background, so that it does not delay the node's start.
     store: OnceLock<Store>,
     scans: Arc<Semaphore>,
     appends: Arc<Semaphore>,
     pub(crate) api_calls: Arc<Semaphore>,
     destinations: Mutex<ingest::Destinations>,
-    /// After the last sequence number of `PutLogEvents`.
+    /// The next sequence number for `PutLogEvents`.
     next_seq: AtomicU64,
     series: RwLock<SeriesStore>,
     /// Points that the other nodes do not have yet.
     unsent: Mutex<Points>,
     /// When series were last copied from another node. The copy may include points that are still on their way.
     restored_at: Mutex<Option<tokio::time::Instant>>,
-    /// Until one node's series have been copied whole, or no node has answered any try.
+    /// True from the start until another node's series are completely copied, or all attempts have failed.
     is_restoring: AtomicBool,
     /// The newest report of each agent that reports here.
     usage: Mutex<BTreeMap<InstanceId, InstanceUsage>>,
-    /// By peer address.
+    /// The connections to other nodes, by peer address.
     wires: Mutex<BTreeMap<String, Wire>>,
     suspects: Mutex<peers::Suspects>,
     sessions: sessions::Registry,
 }
 
 impl Monitor {
-    /// Its work will run on the caller's runtime.
+    /// Creates the monitor. Its work will run on the caller's runtime.
     pub(crate) fn new(
         consensus: Consensus,
         settings: Settings,
@@ -115,7 +115,7 @@ impl Monitor {
         })
     }
 
-    /// Adds its RPCs.
+    /// Adds the monitoring services for nodes and agents to `routes`.
     pub(crate) fn routes(self: &Arc<Self>, routes: Routes) -> Routes {
         let nodes = NodeMonitoringServer::new(local::NodeService(Arc::clone(self)))
             .max_decoding_message_size(NODE_MESSAGE_BYTES);
@@ -126,7 +126,7 @@ impl Monitor {
             )))
     }
 
-    /// The background work, until it is dropped.
+    /// Runs the background work until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(
             self.maintain_store(),
@@ -136,7 +136,7 @@ impl Monitor {
         );
     }
 
-    /// The samples that each node has.
+    /// Reads the samples in `ranges` from every node.
     pub(crate) async fn read_series(self: &Arc<Self>, ranges: Vec<SeriesRange>) -> Vec<NodeReply> {
         self.ask_all(&node_request::Kind::Series(SeriesQuery {
             ranges,
@@ -152,7 +152,7 @@ impl Monitor {
             .spawn(self.stop.clone().run_until_cancelled_owned(work));
     }
 
-    /// RPCs arrive in Raft's runtime.
+    /// Moves an RPC's `work` off Raft's runtime, where RPCs arrive.
     async fn outside_raft<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, Status>> + Send + 'static,

@@ -19,13 +19,14 @@ use tonic::Status;
 use super::{Monitor, NODE_MESSAGE_BYTES, unavailable};
 
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// How much longer than all others a node is waited for whose last call failed.
+/// How long to wait for a suspect node after all other nodes have responded. A node is suspect if its last call failed.
 const SUSPECT_WAIT: Duration = Duration::from_millis(50);
 const SUSPECTED_FOR: Duration = Duration::from_secs(60);
 /// Sequence numbers of `PutLogEvents` are the time in milliseconds, followed by this many bits.
 const SEQUENCE_BITS: u32 = 20;
 
-/// When a node's last call failed, apart for calls to its log store: a node with a hung disk still answers the others.
+/// When each node's last call failed. Calls to the log store are tracked separately, because a node with a hung disk still
+/// answers other calls.
 #[derive(Default)]
 pub(super) struct Suspects(BTreeMap<(NodeId, bool), Instant>);
 
@@ -109,7 +110,7 @@ impl Monitor {
         let (answered, mut answers) = mpsc::channel(members.len().max(1));
         for member in members {
             let (this, kind, answered) = (Arc::clone(self), kind.clone(), answered.clone());
-            // It goes on without the caller, so that a node that is back stops being suspected.
+            // The call outlives its caller, so that a node that has recovered stops being suspect.
             self.spawn(async move {
                 if let Ok(reply) = this.ask(&member, kind).await {
                     let _ = answered.send((member.node, reply)).await;

@@ -14,11 +14,11 @@ use tonic::Status;
 use super::{Monitor, unavailable};
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// After a round that failed, as it does while a member is down or of an older release.
+/// The pause after a failed repair. Repairs fail while a member is down or runs an older release.
 const RETRY: Duration = Duration::from_secs(30);
-/// Blocks in one question to another node.
+/// The most blocks in one request to another node.
 const SPANS_PER_CALL: usize = 4096;
-/// A shipment is sent at this size, and followed by a pause: new logs and Raft's disk come first.
+/// The size of one batch of copied blocks. A pause follows each batch, because new logs and Raft have priority on the disk.
 const SHIPMENT_BYTES: usize = 2 << 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -83,7 +83,7 @@ impl Monitor {
         self.with_store(&self.scans, 0, note).await
     }
 
-    /// The places of the blocks that no other member has.
+    /// The indexes, within `segment`, of the blocks that no other member has.
     async fn single_copies(
         self: &Arc<Self>,
         segment: &SegmentBlocks,

@@ -1,6 +1,7 @@
 //! Connects a client's session with the agent of its task.
 //!
-//! The client's node asks all nodes to pass a request on. The one that the agent listens at does, and the agent then calls the client's node.
+//! The client's node broadcasts a session request to all nodes. The node that the agent is connected to forwards it. The agent
+//! then connects to the client's node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use super::Monitor;
 const REQUESTS_QUEUED: usize = 64;
 const FRAMES_QUEUED: usize = 64;
 const ATTACH_WAIT: Duration = Duration::from_secs(30);
-/// An agent may be moving to another node.
+/// How often the session request is repeated, because the agent may be moving to another node.
 const REPEAT_EVERY: Duration = Duration::from_millis(500);
 
 /// A silent session ends when its instance has been disconnected for longer than a change of node takes.
@@ -38,7 +39,7 @@ pub(crate) struct SessionInput(mpsc::Sender<Result<SessionFrame, Status>>);
 pub(crate) struct SessionOutput {
     frames: Streaming<SessionFrame>,
     monitor: Arc<Monitor>,
-    /// Until the agent has sent its last frame.
+    /// The session's request, which is needed to cancel it. `None` once the agent has sent its last frame.
     unfinished: Option<SessionRequest>,
 }
 
@@ -46,12 +47,12 @@ pub(crate) struct SessionOutput {
 type Attached = (SessionInput, Streaming<SessionFrame>);
 
 impl SessionInput {
-    /// Waits while the command does not read. Input after its end is dropped.
+    /// Sends input, and waits if the command is not reading. Input is dropped once the session has ended.
     pub(crate) async fn send(&self, body: Body) {
         let _ = self.0.send(Ok(SessionFrame { body: Some(body) })).await;
     }
 
-    /// False if it would have to wait.
+    /// Sends input without waiting. Returns false if the queue is full.
     pub(crate) fn try_send(&self, body: Body) -> bool {
         !matches!(
             self.0.try_send(Ok(SessionFrame { body: Some(body) })),
@@ -61,7 +62,7 @@ impl SessionInput {
 }
 
 impl SessionOutput {
-    /// The last one is an exit code or an error.
+    /// The agent's next frame. The last frame is an exit code or an error.
     pub(crate) async fn next(&mut self) -> Body {
         let frame = loop {
             match timeout(LIVENESS_POLL, self.frames.message()).await {
@@ -118,12 +119,12 @@ impl Drop for SessionOutput {
 #[derive(Default)]
 pub(super) struct Registry {
     listeners: Mutex<BTreeMap<InstanceId, mpsc::Sender<Result<SessionRequest, Status>>>>,
-    /// By instance and session id.
+    /// The clients that wait for an agent to attach, by instance and session id.
     awaited: Mutex<BTreeMap<(String, String), oneshot::Sender<Attached>>>,
 }
 
 impl Registry {
-    /// Replaces the instance's previous stream.
+    /// Opens the stream of session requests for an agent. It replaces the instance's previous stream.
     pub(super) fn listen(
         &self,
         instance: InstanceId,
@@ -140,7 +141,7 @@ impl Registry {
         self.awaited.lock().retain(|_, sender| !sender.is_closed());
     }
 
-    /// Whether the agent listens here.
+    /// Forwards a request to its agent, if the agent is connected to this node. Returns whether it was forwarded.
     pub(super) fn pass_to_agent(&self, request: SessionRequest) -> bool {
         let listener = request
             .instance_id
@@ -180,7 +181,7 @@ impl Monitor {
         )
     }
 
-    /// The error is for the user.
+    /// Asks the task's agent to attach, and waits until it does. The error text is shown to the user.
     pub(crate) async fn open_session(
         self: &Arc<Self>,
         grant: &Grant,

@@ -1,7 +1,7 @@
-//! Places tasks and proposes the result, again if the state changed meanwhile. Runs on the leader only, for the executor.
+//! Places tasks and proposes the result to Raft. If the state changed meanwhile, it plans again. The executor calls it, on the leader only.
 //!
-//! Requests that wait together are planned together. Each sees what earlier ones took, because planning uses the newest state with the proposals
-//! in flight applied to a copy of it.
+//! Requests that wait together are planned together. Planning uses a copy of the newest state with the proposals in flight
+//! applied, so each request sees the resources that earlier requests took.
 
 mod queue;
 
@@ -25,7 +25,7 @@ const WAITING_MAX: usize = 4096;
 /// A burst of reports can outdate a plan once or twice.
 const PLAN_TRIES: usize = 3;
 
-/// Why an ask came to nothing, or to nothing known.
+/// Why a request failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// The replicated state refused; nothing was changed.
@@ -40,7 +40,7 @@ pub enum PlanError {
     /// Too much is waiting; nothing was changed.
     #[error("too many requests are waiting")]
     Overloaded,
-    /// The cluster's state has not come to the version that this needs; nothing was changed. Says which nodes to upgrade.
+    /// The request needs a newer state version; nothing was changed. The text names the nodes to upgrade.
     #[error("{0}")]
     TooEarly(String),
     /// This node is stopping; nothing was changed.
@@ -60,44 +60,47 @@ impl From<ProposeError> for PlanError {
     }
 }
 
-/// A change that was carried out.
+/// The result of an applied change.
 #[derive(Clone, Debug)]
 pub struct Done {
-    /// What it came to.
+    /// The state machine's reply.
     pub reply: Reply,
-    /// A state that holds it.
+    /// A state that includes the change.
     pub state: Arc<State>,
 }
 
-/// A run that was carried out, as far as there was room.
+/// The result of a request to run tasks. Only the tasks that fit were started.
 #[derive(Clone, Debug)]
 pub struct Ran {
-    /// Started now, or earlier under the same token or request.
+    /// The tasks that were started, now or by an earlier request with the same client token or request id.
     pub tasks: Vec<TaskId>,
-    /// Why instances took no more, where fewer were started than asked for.
+    /// Why instances could not take more tasks, if fewer were started than requested.
     pub missed: Vec<Missed>,
     /// A state that holds the tasks.
     pub state: Arc<State>,
 }
 
-/// Where changes are proposed and runs are planned.
+/// Proposes changes, and queues requests that need placement.
 #[derive(Clone)]
 pub struct Planner {
     consensus: Consensus,
-    wishes: mpsc::Sender<QueuedRequest>,
+    requests: mpsc::Sender<QueuedRequest>,
 }
 
 impl Planner {
     /// Starts the queue; it ends with `stop`.
     #[must_use]
     pub fn start(consensus: Consensus, stop: CancellationToken, tasks: &TaskTracker) -> Self {
-        let (wishes, waiting) = mpsc::channel(WAITING_MAX);
+        let (requests, waiting) = mpsc::channel(WAITING_MAX);
         let plan_queue = PlanQueue::new(consensus.clone(), waiting);
         tasks.spawn(async move { stop.run_until_cancelled(plan_queue.run()).await });
-        Self { consensus, wishes }
+        Self {
+            consensus,
+            requests,
+        }
     }
 
-    /// Carries out a command in which nothing has to be placed.
+    /// Proposes a command that needs no placement, and waits until it is applied.
     pub async fn change(&self, item: Item, deadline: Instant) -> Result<Done, PlanError> {
         if let Some(reply) = self.consensus.state().remembered(item.request) {
             return Ok(Done {
@@ -148,11 +151,13 @@ impl Planner {
             deadline,
             answer,
         };
-        self.wishes.try_send(queued).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => PlanError::Overloaded,
-            mpsc::error::TrySendError::Closed(_) => PlanError::Stopped,
-        })?;
-        // A desk that ended without an answer may have proposed a plan.
+        self.requests
+            .try_send(queued)
+            .map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => PlanError::Overloaded,
+                mpsc::error::TrySendError::Closed(_) => PlanError::Stopped,
+            })?;
+        // If the queue stopped without responding, it may already have proposed the plan, so the outcome is unknown.
         let planned = timeout_at(deadline, answered).await;
         let (tasks, missed) = match planned {
             Ok(Ok(planned)) => planned?,

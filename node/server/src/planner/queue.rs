@@ -16,16 +16,16 @@ use crate::entropy;
 
 /// Requests planned on one view of the state. Rebuilding the view reapplies the plans in flight, so its cost is shared.
 const BATCH_MAX: usize = 64;
-/// Plans in flight. Beyond that the queue waits: more would only be outrun together.
+/// The most plans in flight. Beyond this the queue waits, because a state change would only invalidate more plans at once.
 const IN_FLIGHT_MAX: usize = 256;
 
-/// What an ask came to: the tasks, and why others could not be placed.
+/// A request's outcome: the started tasks, and why other tasks could not be placed.
 pub(super) type Planned = Result<(Vec<TaskId>, Vec<Missed>), PlanError>;
 
-/// An ask on its way to the queue.
+/// A placement request that waits in the queue.
 pub(super) struct QueuedRequest {
     pub(super) request: RequestId,
-    /// Whose it is.
+    /// The ARN of the principal that made the request.
     pub(super) by: Arc<str>,
     pub(super) ask: Arc<RunTaskRequest>,
     pub(super) deadline: Instant,
@@ -36,7 +36,7 @@ pub(super) struct PlanQueue {
     consensus: Consensus,
     waiting: mpsc::Receiver<QueuedRequest>,
     mint: IdGenerator,
-    /// Plans in flight, in their order: each as the entry that it would be by itself.
+    /// The plans in flight, in order. Each is stored as its own log entry, so that it can be applied to a view.
     in_flight: Vec<Entry>,
     /// The view that was last planned on.
     planning_view: Option<PlanningView>,
@@ -44,10 +44,10 @@ pub(super) struct PlanQueue {
     later: Vec<QueuedRequest>,
 }
 
-/// A state with the plans in flight worked in. It is gone on with until the state moves, so that a plan is worked in once for each state, and not
-/// again for each ask: that would cost more than all else about it.
+/// A copy of the state with the plans in flight applied. It is reused until the real state changes, because reapplying the plans
+/// for each request would dominate the cost of planning.
 struct PlanningView {
-    /// The index of that state.
+    /// The applied index of the state that was copied.
     index: u64,
     view: State,
 }
@@ -66,43 +66,43 @@ impl PlanQueue {
 
     /// Plans until the channel is closed.
     pub(super) async fn run(mut self) {
-        let mut on_their_way = FuturesUnordered::new();
+        let mut proposals = FuturesUnordered::new();
         let mut batch = Vec::with_capacity(BATCH_MAX);
         loop {
             tokio::select! {
-                Some(landed) = on_their_way.next() => {
-                    self.let_go(&landed);
+                Some(completed) = proposals.next() => {
+                    self.release(&completed);
                     batch.append(&mut self.later);
                 }
-                count = self.waiting.recv_many(&mut batch, BATCH_MAX), if on_their_way.len() < IN_FLIGHT_MAX => {
+                count = self.waiting.recv_many(&mut batch, BATCH_MAX), if proposals.len() < IN_FLIGHT_MAX => {
                     if count == 0 {
                         return;
                     }
                 }
             }
-            on_their_way.extend(
+            proposals.extend(
                 self.plan_all(&mut batch)
                     .into_iter()
-                    .map(|plan| carry(self.consensus.clone(), plan)),
+                    .map(|plan| propose_plan(self.consensus.clone(), plan)),
             );
-            if on_their_way.is_empty() {
-                // At rest it would only keep in memory what the state has left behind.
+            if proposals.is_empty() {
+                // While the queue is idle, the view would only keep outdated data in memory.
                 self.planning_view = None;
             }
         }
     }
 
-    fn let_go(&mut self, landed: &Completed) {
-        let is_its_own = |item: &Item| item.request == landed.request;
+    fn release(&mut self, completed: &Completed) {
+        let is_its_own = |item: &Item| item.request == completed.request;
         self.in_flight
             .retain(|plan| !plan.items.iter().any(is_its_own));
-        if !landed.is_carried_out {
-            // What it would have taken is free.
+        if !completed.is_applied {
+            // Rebuild the view, which frees the resources that the plan had reserved.
             self.planning_view = None;
         }
     }
 
-    fn plan_all(&mut self, batch: &mut Vec<QueuedRequest>) -> Vec<OnItsWay> {
+    fn plan_all(&mut self, batch: &mut Vec<QueuedRequest>) -> Vec<PendingPlan> {
         if batch.is_empty() {
             return Vec::new();
         }
@@ -119,8 +119,8 @@ impl PlanQueue {
         plans
     }
 
-    /// The newest state with the plans in flight worked in. Those that have been applied meanwhile are remembered by their request,
-    /// and change nothing twice.
+    /// The newest state with the plans in flight applied. A plan that the state already includes has no effect, because the state
+    /// remembers its request id.
     fn view_with_pending(&mut self, real: &State) -> State {
         if let Some(PlanningView { index, view }) = self.planning_view.take()
             && index == real.applied_index()
@@ -134,8 +134,13 @@ impl PlanQueue {
         view
     }
 
-    /// Decides one ask; answers at once where nothing is to be proposed.
-    fn plan(&mut self, real: &State, view: &mut State, queued: QueuedRequest) -> Option<OnItsWay> {
+    /// Plans one request. If there is nothing to propose, responds at once.
+    fn plan(
+        &mut self,
+        real: &State,
+        view: &mut State,
+        queued: QueuedRequest,
+    ) -> Option<PendingPlan> {
         let known = match known(real, view, &queued) {
             Known::Nothing => None,
             Known::Answer(planned) => Some(planned),
@@ -170,7 +175,7 @@ impl PlanQueue {
         };
         apply_locally(view, &plan);
         self.in_flight.push(plan);
-        Some(OnItsWay {
+        Some(PendingPlan {
             item,
             missed,
             queued,
@@ -178,30 +183,30 @@ impl PlanQueue {
     }
 }
 
-/// A plan that is being proposed, and who waits for it.
-struct OnItsWay {
+/// A plan that is being proposed, and the request that waits for it.
+struct PendingPlan {
     item: Item,
     missed: Vec<Missed>,
     queued: QueuedRequest,
 }
 
-/// A plan whose way is over.
+/// A plan whose proposal has finished.
 struct Completed {
     request: RequestId,
-    /// It was applied. Otherwise it was rejected, or its outcome is unknown.
-    is_carried_out: bool,
+    /// Whether the plan was applied. If not, it was rejected or its outcome is unknown.
+    is_applied: bool,
 }
 
-/// The state of a request before it is planned.
+/// Whether a request repeats an earlier request.
 enum Known {
     Nothing,
-    /// It was carried out before, or its token was used for something else.
+    /// The request was already executed, or its client token was used for a different request.
     Answer(Planned),
     /// Its duplicate (same request id, or same token) is in flight: wait for that outcome.
     InFlight,
 }
 
-/// Looks for the request and for the client token: first in what is replicated, then in what is on its way.
+/// Looks up the request id and the client token, first in the replicated state and then in the plans in flight.
 fn known(real: &State, view: &State, queued: &QueuedRequest) -> Known {
     if let Some(Reply::Tasks(tasks)) = real.remembered(queued.request) {
         let token = queued.ask.token.as_ref();
@@ -229,7 +234,7 @@ fn known(real: &State, view: &State, queued: &QueuedRequest) -> Known {
 }
 
 /// Answers without proposing. The caller may have given up, which is not an error.
-fn answer(queued: QueuedRequest, planned: Planned) -> Option<OnItsWay> {
+fn answer(queued: QueuedRequest, planned: Planned) -> Option<PendingPlan> {
     let _ = queued.answer.send(planned);
     None
 }
@@ -239,9 +244,9 @@ fn apply_locally(view: &mut State, plan: &Entry) {
     apply(view, index, plan);
 }
 
-/// Carries a plan through Raft and answers; says what came of it, so that the queue lets go of it.
-async fn carry(consensus: Consensus, plan: OnItsWay) -> Completed {
-    let OnItsWay {
+/// Proposes a plan to Raft, and responds to its caller. Returns the outcome, so that the queue can drop the plan.
+async fn propose_plan(consensus: Consensus, plan: PendingPlan) -> Completed {
+    let PendingPlan {
         item,
         missed,
         queued,
@@ -253,13 +258,13 @@ async fn carry(consensus: Consensus, plan: OnItsWay) -> Completed {
         Ok(Ok(Reply::Tasks(tasks))) => Ok((tasks, missed)),
         Ok(Ok(other)) => unreachable!("a run replies with tasks, not {other:?}"),
     };
-    let landed = Completed {
+    let completed = Completed {
         request: queued.request,
-        is_carried_out: planned.is_ok(),
+        is_applied: planned.is_ok(),
     };
     // The caller may have given up; the tasks run anyway, and a retry finds them by the request id.
     let _ = queued.answer.send(planned);
-    landed
+    completed
 }
 
 #[cfg(test)]
@@ -282,7 +287,7 @@ mod tests {
 
     const TASK_MIB: u64 = 64;
 
-    /// A queue on a private node, whose only instance has room for so many tasks.
+    /// A queue on a single node, whose only instance fits `room` tasks.
     async fn plan_queue(directory: &Path, room: u64) -> PlanQueue {
         let me = Member {
             node: NodeId(1),
@@ -346,8 +351,8 @@ mod tests {
         }))
     }
 
-    /// Asks for one task; gives what is on its way then.
-    fn ask(plan_queue: &mut PlanQueue, number: u128) -> Option<OnItsWay> {
+    /// Requests one task, and returns the plan if the task was placed.
+    fn ask(plan_queue: &mut PlanQueue, number: u128) -> Option<PendingPlan> {
         let ask = RunTaskRequest {
             network: Default::default(),
             cluster: ClusterName::default_cluster(),
@@ -382,14 +387,14 @@ mod tests {
         let mut plan_queue = plan_queue(directory.path(), 1).await;
         assert!(ask(&mut plan_queue, 10).is_some());
         assert!(ask(&mut plan_queue, 11).is_none(), "there is no more room");
-        plan_queue.let_go(&Completed {
+        plan_queue.release(&Completed {
             request: RequestId::from_u128(10),
-            is_carried_out: false,
+            is_applied: false,
         });
         let plan = ask(&mut plan_queue, 12).unwrap();
-        let landed = carry(plan_queue.consensus.clone(), plan).await;
-        assert!(landed.is_carried_out);
-        plan_queue.let_go(&landed);
+        let completed = propose_plan(plan_queue.consensus.clone(), plan).await;
+        assert!(completed.is_applied);
+        plan_queue.release(&completed);
         assert!(ask(&mut plan_queue, 13).is_none(), "the state has it now");
         plan_queue.consensus.shutdown().await;
     }
@@ -402,10 +407,10 @@ mod tests {
             assert!(ask(&mut plan_queue, number).is_some());
         }
         let real = plan_queue.consensus.state();
-        let gone_on_with = plan_queue.view_with_pending(&real);
+        let reused = plan_queue.view_with_pending(&real);
         assert!(plan_queue.planning_view.is_none(), "it was taken");
-        assert_eq!(gone_on_with.tasks().count(), 5);
-        assert!(gone_on_with == plan_queue.view_with_pending(&real));
+        assert_eq!(reused.tasks().count(), 5);
+        assert!(reused == plan_queue.view_with_pending(&real));
         plan_queue.consensus.shutdown().await;
     }
 }

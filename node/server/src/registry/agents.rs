@@ -13,11 +13,11 @@ use tonic::{Request, Response, Status};
 
 use super::Registry;
 
-/// An agent sees progress only in whole messages, and its line may be slow.
+/// The size of one message of a pull. It is small, because an agent sees progress only in whole messages, and its link may be slow.
 const MESSAGE_BYTES: usize = 128 << 10;
 
 impl Registry {
-    /// Adds its services and the blob store's.
+    /// Adds the gRPC services of the registry and the blob store to `routes`.
     pub(crate) fn routes(self: &Arc<Self>, routes: Routes) -> Routes {
         routes
             .add_service(self.store.service())

@@ -1,4 +1,4 @@
-//! The endpoints of blobs and their uploads.
+//! The OCI distribution endpoints that download, upload and delete blobs.
 
 use std::ops::Range;
 
@@ -14,9 +14,9 @@ use quorate_resources::Resource as _;
 use super::RegistryError;
 use super::route::{Body, Exchange, Reply, Response, digest, response, with_headers};
 
-/// ECR's quota.
+/// The largest layer, as in ECR's quotas.
 const LAYER_BYTES_MAX: u64 = 52_000 << 20;
-/// A layer that is collected sooner counts as absent, so that a push sends it again.
+/// The time allowed for a push. A layer that will be garbage-collected sooner is reported as absent, so that the client uploads it again.
 const PUSH_MS: u64 = 30 * 60_000;
 const DOWNLOAD: &str = "ecr:GetDownloadUrlForLayer";
 const UPLOAD_UNKNOWN: &str = "BLOB_UPLOAD_UNKNOWN";
@@ -39,7 +39,7 @@ fn described(status: u16, digest: &Digest, length: u64) -> Response {
     response(status, headers)
 }
 
-/// One range of RFC 9110; empty if it cannot be satisfied. Any other form is ignored, as the RFC allows.
+/// Parses a `Range` header with one range (RFC 9110). An unsatisfiable range is empty. Any other form is ignored, as the RFC allows.
 fn requested_range(header: &str, size: u64) -> Option<Range<u64>> {
     Some(match header.strip_prefix("bytes=")?.split_once('-')? {
         ("", count) => size.saturating_sub(count.parse().ok()?)..size,
@@ -55,7 +55,7 @@ impl Exchange<'_> {
             .ok_or_else(|| unknown(digest))
     }
 
-    /// Only if a node can serve it now, so that a push repairs a blob that is lost.
+    /// A blob's size. A blob that no node can serve now counts as unknown, so that a push repairs a lost blob.
     async fn readable_size(&self, repository: &str, digest: &Digest) -> Result<u64, Exception> {
         let size = self.size(repository, digest)?;
         self.registry
@@ -165,7 +165,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// From the named repository, or else from any that the caller may pull from. Without a mount the client uploads.
+    /// Mounts a blob from the repository in the `from` parameter, or else from any repository that the caller may pull from. If
+    /// this returns false, the client uploads the blob.
     async fn mount(&self, digest: &Digest) -> bool {
         let source = self.read(|cx| {
             let mut names = cx
@@ -232,7 +233,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// Whether `Content-Range` is absent or right.
+    /// Whether `Content-Range` is absent, or continues the upload at its current size.
     fn continues(&self, upload: &Upload) -> bool {
         let fits = |text: &str| {
             let (first, last) = text
@@ -267,7 +268,10 @@ impl Exchange<'_> {
                 BlobError::TooLarge => RegistryError::new(
                     413,
                     "SIZE_INVALID",
-                    format!("a blob has at most {} MiB", LAYER_BYTES_MAX >> 20),
+                    format!(
+                        "the blob is larger than the limit of {} MiB",
+                        LAYER_BYTES_MAX >> 20
+                    ),
                 ),
                 other => RegistryError::of_store(UPLOAD_UNKNOWN)(other),
             })

@@ -25,17 +25,17 @@ use super::Registry;
 use crate::destination::{SMALL_FILE_MAX_BYTES, Store, if_present};
 use crate::executor::Request;
 
-/// For work that a caller waits for.
+/// The timeout of work that an API caller waits for.
 const CALL_LIMIT: Duration = Duration::from_secs(8);
 const LISTING_LIMIT: Duration = Duration::from_mins(10);
 const STORES_KEPT: usize = 16;
-/// About 50 MiB. A destination that cannot delete gains snapshots for ever.
+/// The most cached snapshots, which take about 50 MiB. At a destination that forbids deletion, snapshots accumulate forever.
 const SNAPSHOTS_KEPT: usize = 100_000;
 
 /// What a node remembers about destinations, to save requests.
 #[derive(Default)]
 pub(super) struct Destinations {
-    /// Each keeps its connections.
+    /// The clients of recently used destinations. Each client keeps its connections open.
     stores: Mutex<Vec<(Address, Arc<Store>)>>,
     /// The decoded snapshots, by their paths. A snapshot never changes.
     snapshots: Mutex<BTreeMap<String, Backup>>,
@@ -53,7 +53,7 @@ impl Destinations {
         Ok(store)
     }
 
-    /// `None` if the file is gone, damaged, or not from a job.
+    /// Reads and decodes a restic snapshot. Returns `None` if the file is gone, is damaged, or was not written by a backup job.
     async fn snapshot(
         &self,
         store: &Store,
@@ -181,7 +181,7 @@ impl Registry {
         Ok(())
     }
 
-    /// `None` for the repository of a deployment with another key file.
+    /// Lists a repository's snapshots. Returns `None` if the repository belongs to a deployment with another key file.
     async fn list_snapshots(
         &self,
         store: &Store,

@@ -22,7 +22,7 @@ impl RegistryError {
         }
     }
 
-    /// `unknown` is the code for something that was not found.
+    /// Returns a converter for the blob store's errors. `unknown` is the OCI error code to use for `NotFound`.
     pub(super) fn of_store(unknown: &'static str) -> impl Fn(BlobError) -> Self {
         move |error| match error {
             BlobError::NotFound(why) => Self::new(404, unknown, why),
@@ -40,7 +40,7 @@ impl RegistryError {
     }
 }
 
-/// As ECR's API has it.
+/// Converts a blob store error to the exception that ECR's API returns.
 pub(crate) fn exception(error: BlobError) -> Exception {
     let kind = match error {
         BlobError::WrongDigest(_) => Kind::Modeled("ImageDigestDoesNotMatchException"),

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::RegistryError;
 use super::route::{Body, Exchange, Reply, digest, json_response, response, with_headers};
 
-/// For a manifest to arrive.
+/// The timeout for receiving a manifest.
 const BODY_TIME: Duration = Duration::from_secs(30);
 /// A page of referrers ends once their manifests have this size. Clients read at most 4 MiB.
 const REFERRERS_PAGE_BYTES: u64 = 1 << 20;
@@ -39,9 +39,9 @@ async fn read_whole(body: &mut Content) -> Result<Bytes, BlobError> {
 }
 
 impl Exchange<'_> {
-    /// An image with lost content is unknown, because clients skip the push of a manifest that exists.
+    /// Serves a manifest. An image whose content is lost is reported as unknown, because clients skip the push of a manifest that exists.
     pub(super) async fn get_manifest(&self, reference: &str) -> Reply {
-        // containerd asks before it pushes.
+        // containerd sends HEAD before it pushes, so the permission to push is enough for HEAD.
         let is_push =
             self.head.method == "HEAD" && self.check("ecr:PutImage", self.repository).is_ok();
         if !is_push {
@@ -92,7 +92,7 @@ impl Exchange<'_> {
                 BlobError::TooLarge => RegistryError::new(
                     413,
                     "SIZE_INVALID",
-                    format!("a manifest has at most {MANIFEST_BYTES_MAX} bytes"),
+                    format!("the manifest is larger than the limit of {MANIFEST_BYTES_MAX} bytes"),
                 ),
                 other => RegistryError::new(400, "MANIFEST_INVALID", other),
             })?;
@@ -129,7 +129,7 @@ impl Exchange<'_> {
         ))
     }
 
-    /// A tag alone, or by digest an image with its tags.
+    /// If `reference` is a tag, deletes only that tag. If it is a digest, deletes the image with all its tags.
     pub(super) async fn delete_manifest(&self, reference: &str) -> Reply {
         self.authorize("ecr:BatchDeleteImage")?;
         self.registry

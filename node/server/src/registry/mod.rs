@@ -1,7 +1,7 @@
 //! The image registry: the OCI distribution API and the pulls of agents, over the blob store and the records of `quorate_api::ecr`.
 //!
-//! The called node stores the bytes, decides the change on a linearizable state, and submits it as a transaction. It knows no sockets, so the
-//! simulation runs it too.
+//! The node that receives a push stores the bytes, computes the change after a read barrier, and submits it as a transaction.
+//! This module opens no sockets for that, so the simulation runs it too.
 
 mod agents;
 mod blobs;
@@ -35,7 +35,7 @@ pub use self::route::{Body, Response};
 use crate::entropy;
 use crate::executor::{Executor, Request};
 
-/// For a barrier, or for all attempts at a commit. Longer than an election.
+/// The timeout of a barrier, or of all attempts at a commit. It is longer than an election.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest random pause after a conflict with another push.
 const CONFLICT_PAUSE_MS: u128 = 50;
@@ -73,7 +73,7 @@ impl Registry {
         Ok(self.consensus.state())
     }
 
-    /// Decides a change, and decides it again while it conflicts with others.
+    /// Commits the changes that `decide` computes from the current state. After a conflict with another transaction, `decide` runs again.
     async fn commit(
         &self,
         caller: &Caller,
@@ -121,7 +121,7 @@ impl Registry {
             .await
     }
 
-    /// A client that asks by tag has no digest to verify, so the node does.
+    /// Reads a manifest and verifies its digest. A client that pulls by tag has no digest to verify it with.
     async fn manifest(&self, image: &Image) -> Result<Bytes, BlobError> {
         let content = self
             .store
@@ -137,7 +137,7 @@ impl Registry {
         Ok(bytes.into())
     }
 
-    /// The operations of `Handler::Manifests`, after a barrier.
+    /// Executes the operations of `Handler::Manifests`. The caller has waited for a barrier.
     pub(crate) async fn answer(
         &self,
         operation: &Operation,
@@ -168,8 +168,9 @@ impl Registry {
         Ok(batch.respond(&manifests))
     }
 
-    /// The host to give a client that has called `called`. It must also work in a task definition, so a name of this node (`is_own`) is recorded
-    /// as an alias. Any other is only the client's claim.
+    /// The registry host to return to a client that used the host `called`. The result must also work in a task definition. So if
+    /// `is_own` confirms that `called` names this node, it is recorded as an alias. Other unknown hosts are only the client's
+    /// claim, and are ignored.
     pub(crate) async fn public_host(
         &self,
         called: &str,

@@ -28,14 +28,14 @@ use crate::destination::off_site::{
 };
 use crate::destination::{Store, blocking, if_present, io_error, is_intact};
 
-/// Each file is read back once in this time, at a moment that follows from its path.
+/// Each file is read back and verified once in this period. The hash of its path determines when.
 const VERIFY_EVERY_MS: u64 = 30 * 86_400_000;
 /// Pruning can delete a file between its listing and its copy. The next attempt copies only what is left.
 const ATTEMPTS: usize = 3;
 /// An off-site backup that is set up again has the default retention. The earlier backups stay this long, so that the operator can correct it.
 const GRACE_MS: u64 = 7 * 86_400_000;
 
-/// One attempt.
+/// The state of one attempt to send an off-site backup.
 struct Sender<'a> {
     registry: &'a Registry,
     store: Arc<Store>,
@@ -153,7 +153,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Whether a file's moment to be read back has come since the last attempt.
+    /// Whether a file's verification has become due since the last attempt.
     fn is_verification_due(&self, path: &str) -> bool {
         let offset = u64::from_le_bytes(
             *Sha256::digest(path)
@@ -205,7 +205,7 @@ impl Sender<'_> {
                     .await?,
             );
         }
-        // With a key that cannot delete, a file that was set aside also stays in its place.
+        // If the destination's key cannot delete, a damaged file that was set aside still exists at its original path. Skip it.
         if matches!(source, Location::External(..)) {
             let damaged = self
                 .registry

@@ -1,4 +1,5 @@
-//! The restic repositories of sticky volumes. A node passes their encrypted files between the destination and an agent that has a step.
+//! Serves the restic repositories that hold the backups of sticky volumes. A node relays their encrypted files between the
+//! destination and an agent. The agent has access only while it runs a step of a volume job, such as a backup.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -67,7 +68,7 @@ fn no_such_path() -> Status {
 }
 
 impl Repositories {
-    /// By the state of this node.
+    /// The agent's access according to `state`, which may be stale.
     fn known_access(&self, state: &State, request: &Request<RepositoryFile>) -> Option<Access> {
         let machine = Machine::find(state, &Connection::key(request)?.fingerprint())
             .filter(|it| !it.is_revoked(state))?;
@@ -79,7 +80,7 @@ impl Repositories {
         )
     }
 
-    /// Linearizable, so that an agent whose step is over changes nothing.
+    /// Checks the agent's access after a read barrier, so that an agent whose step has ended cannot change anything.
     async fn access(
         &self,
         request: &Request<RepositoryFile>,
@@ -246,7 +247,8 @@ impl VolumeRepositories for Repositories {
 }
 
 impl Registry {
-    /// The destination of a repository. If the nodes had different directories, each would get a part of the repository, so it must exist here.
+    /// Opens a repository's destination. A directory must already contain the repository: if the nodes had different directories,
+    /// each would get only a part of it.
     async fn store_with(
         &self,
         address: &Address,
@@ -387,7 +389,7 @@ impl Registry {
         Ok(content.try_collect::<Vec<_>>().await?.concat().into())
     }
 
-    /// ReadVolumeRepository.
+    /// Implements `ReadVolumeRepository`.
     pub(super) async fn export(
         &self,
         operation: &Operation,

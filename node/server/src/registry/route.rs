@@ -24,7 +24,7 @@ const PAGE_MAX: usize = 1000;
 
 /// The body of a response.
 pub enum Body {
-    /// All of it.
+    /// A body that is already in memory.
     Whole(Bytes),
     /// A blob, whose length is in the headers.
     Stream(Content),
@@ -52,7 +52,7 @@ pub(super) fn response(
 ) -> Response {
     let mut response = Response::new(Body::Whole(Bytes::new()));
     *response.status_mut() = StatusCode::from_u16(status).expect("it is a literal");
-    // The console has the same origin, so no browser may take a blob for a page.
+    // The console has the same origin, so a browser must never interpret a blob as a page.
     let common = [
         ("docker-distribution-api-version", "registry/2.0"),
         ("x-content-type-options", "nosniff"),
@@ -103,7 +103,7 @@ impl Registry {
         let path = percent_decode_str(head.uri.path()).decode_utf8_lossy();
         let path = path.strip_prefix("/v2/").unwrap_or_default();
         let (repository, endpoint, reference) = split(path).unwrap_or(("", path, ""));
-        // A plus is no space here: media types have it.
+        // A plus sign must not decode to a space, because media types contain it.
         let query = form_urlencoded::parse(
             head.uri
                 .query()
@@ -140,7 +140,7 @@ impl Exchange<'_> {
             _ if !is_repository_name(self.repository) => Err(RegistryError::new(
                 400,
                 "NAME_INVALID",
-                "a repository's name has 2 to 256 lower-case letters and digits, which . _ - and / may separate",
+                "a repository name must have 2 to 256 characters: lower-case letters and digits, optionally separated by . _ - or /",
             )),
             ("GET" | "HEAD", "manifests", _) => self.get_manifest(reference).await,
             ("PUT", "manifests", _) => self.put_manifest(reference, body).await,
@@ -194,7 +194,7 @@ impl Exchange<'_> {
         })
     }
 
-    /// Also checks that the repository exists. Denials, and changes of images, go into the audit log.
+    /// Authorizes `action`, and checks that the repository exists. Denials and changes to images are written to the audit log.
     pub(super) fn authorize(&self, action: &str) -> Result<(), Exception> {
         let verdict = self.check(action, self.repository);
         if verdict.is_err() {

@@ -1,4 +1,5 @@
-//! The certificate of the API listener: one of the cluster's CA, or the operator's own, which is reloaded when its files change.
+//! The API listener's certificate. Either the cluster's CA issues it, or the operator supplies it in files that are reloaded when
+//! they change.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ impl ApiCertificate {
         start.into_stream(config).await
     }
 
-    /// That of the operator's certificate. One from the cluster's CA is renewed by the node.
+    /// The validity period of the operator's certificate. `None` for a certificate from the cluster's CA, which the node renews itself.
     pub(crate) fn validity(&self) -> Option<quorate_proto::peer::Validity> {
         let (not_before_s, not_after_s) = quorate_pki::validity(&self.loaded.lock()[0])?;
         Some(quorate_proto::peer::Validity {
@@ -84,7 +85,8 @@ impl ApiCertificate {
         }
     }
 
-    /// Keeps the certificate in use if the files are unusable, as they are while only one of them has been replaced.
+    /// Reloads the operator's certificate if its files changed. The current certificate stays if the files are unusable, for
+    /// example while only one of them has been replaced.
     pub(super) fn reload(&self) {
         let ApiIdentity::Files(paths) = &self.identity else {
             return;
@@ -128,12 +130,12 @@ fn parsed([chain, key]: &[Vec<u8>; 2]) -> Result<ServerConfigs, String> {
         .collect::<Result<Vec<_>, _>>()
         .ok()
         .filter(|chain| !chain.is_empty());
-    let chain = chain.ok_or("it holds no certificate in PEM")?;
+    let chain = chain.ok_or("the file holds no certificate in PEM format")?;
     let key = PrivateKeyDer::from_pem_slice(key)
         .map_err(|_| "tls-key holds no unencrypted private key in PEM")?;
     CertifiedKey::from_der(chain, key, &quorate_pki::provider())
         .map(|it| configs(Arc::new(SingleCertAndKey::from(it))))
-        .map_err(|error| format!("it cannot be used with tls-key: {error}"))
+        .map_err(|error| format!("the certificate cannot be used with tls-key: {error}"))
 }
 
 fn configs(certificate: Arc<dyn ResolvesServerCert>) -> ServerConfigs {

@@ -24,19 +24,20 @@ use crate::clock;
 const FILES: u64 = 4;
 /// Lines of one stream that wait for the disk. Beyond this they are dropped and counted.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
-/// For each access key, and for all unsigned requests together.
+/// The rate limit for logging denials. It applies to each access key, and to all unsigned requests together.
 const DENIALS_PER_SECOND: u32 = 10;
-/// Access keys whose denials that were left out are counted.
+/// The most access keys for which suppressed denials are counted.
 const COUNTED_MAX: usize = 10_000;
 const LINE_BYTES_MAX: usize = 8 << 10;
-/// Resources, and parameters.
+/// The most resources, and the most parameters, in one line.
 const ITEMS_MAX: usize = 100;
-/// JSON can make a text six times as long. With these limits, a line without its lists always fits.
+/// JSON escaping can make a text six times as long. These limits ensure that a line without its lists always fits.
 const REASON_BYTES_MAX: usize = 768;
 const NAME_BYTES_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 1024;
 const MASK: &str = "****";
-/// Members of Quorate's own operations, which have no model, and members that a model does not mark.
+/// Input members that are always masked. They belong to Quorate's own operations, which have no model, or their model does not
+/// mark them as sensitive.
 const SECRET_MEMBERS: [&str; 11] = [
     "Token",
     "Endpoint",
@@ -51,7 +52,8 @@ const SECRET_MEMBERS: [&str; 11] = [
     "instanceIdentityDocumentSignature",
 ];
 
-/// Streams rotate apart, so that calls that need no permission, or come in great numbers, cannot push out the record of a write.
+/// A category of audit lines with its own files. Streams rotate separately, so that unauthorized or very frequent calls cannot
+/// push out the record of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
     Writes,
@@ -80,7 +82,7 @@ impl Stream {
         }
     }
 
-    /// Its part of the space of all streams.
+    /// This stream's share of the audit log's disk space.
     const fn share(self, bytes: u64) -> u64 {
         match self {
             Self::Writes => bytes / 4 * 3,
@@ -89,7 +91,7 @@ impl Stream {
     }
 }
 
-/// One line.
+/// The content of one audit line.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AuditRecord<'a> {
@@ -120,7 +122,7 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// At most [`LINE_BYTES_MAX`].
+    /// Encodes the line as JSON, shortened to at most [`LINE_BYTES_MAX`].
     fn into_bytes(mut self) -> Vec<u8> {
         let record = &mut self.record;
         record.action = shortened(record.action, NAME_BYTES_MAX);
@@ -141,7 +143,7 @@ impl Line<'_> {
             if bytes.len() <= LINE_BYTES_MAX || resources.is_empty() && parameters.is_empty() {
                 return bytes;
             }
-            // The first resource says most, so it goes last.
+            // The first resource is the most informative, so it is dropped last.
             if resources.len() > parameters.len().max(1) || parameters.is_empty() {
                 resources.truncate(resources.len() / 2);
             } else {
@@ -181,17 +183,17 @@ fn shortened(text: &str, bytes_max: usize) -> &str {
 pub(crate) struct AuditLog {
     directory: PathBuf,
     bytes_max: u64,
-    /// By stream.
+    /// The lines that wait for the disk, indexed by stream.
     buffers: [Mutex<Vec<u8>>; Stream::ALL.len()],
-    /// By access key; the empty one stands for unsigned requests.
+    /// Rate-limits denials by access key. The empty key stands for unsigned requests.
     denials: Limiter<String>,
     left_out: Mutex<BTreeMap<String, u64>>,
-    /// A buffer has a line to flush.
+    /// Signals that a buffer has a line to flush.
     pub(super) recorded: tokio::sync::Notify,
 }
 
 impl AuditLog {
-    /// All its files together take about `mib`.
+    /// An audit log whose files together take about `mib` MiB.
     pub(crate) fn new(data_dir: &Path, mib: u64) -> Self {
         Self {
             directory: data_dir.to_owned(),
@@ -210,7 +212,7 @@ impl AuditLog {
     fn record_at(&self, record: AuditRecord<'_>, now: Millis) {
         let (stream, mut denied_before) = (Stream::of(&record), None);
         if stream == Stream::Denials {
-            // Not by principal: one key can begin any number of sessions.
+            // Limit by access key and not by principal, because one key can start any number of sessions.
             let key = record
                 .principal
                 .map_or("", |arn| record.access_key_id.unwrap_or(arn));

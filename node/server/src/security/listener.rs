@@ -40,7 +40,7 @@ use crate::clock;
 pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
 /// Enough for a round trip of 3 s with lost packets. [`UNPROVEN_MAX`] limits what stalled handshakes can hold.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A connection that has been granted nothing but joining is closed after this.
+/// How long a connection may stay unproven before it is closed. It is unproven until it has been allowed an RPC other than joining.
 const UNPROVEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Beyond this many unproven connections the oldest is closed, so that stalled ones cannot keep a node out.
 const UNPROVEN_MAX: usize = 2048;
@@ -52,13 +52,13 @@ const PING_AFTER: Duration = Duration::from_secs(60);
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 const WARN_EVERY: Duration = Duration::from_secs(10);
 
-/// One connection. Every request has it as an extension.
+/// The identity and permissions of one connection. Every request carries it as an extension.
 #[derive(Default)]
 pub(crate) struct Connection {
     source: Option<IpAddr>,
     /// The peer and the key that it showed, once the handshake is done.
     peer: OnceLock<(Peer, Option<PublicKey>)>,
-    /// Replaces that peer once this node has certified its key.
+    /// Overrides `peer` once this node has issued a certificate for the peer's key.
     certified: OnceLock<Peer>,
     /// The kinds of RPC that it has been allowed, other than joining.
     granted: Mutex<BTreeSet<Rpc>>,
@@ -82,7 +82,7 @@ impl Connection {
         request.extensions().get::<Arc<Self>>()?.source
     }
 
-    /// Treats the client as if it had shown `chain`, which must be of the key that it did show.
+    /// Treats the client as if it had presented `chain`, which must certify the key from the client's handshake.
     pub(crate) fn certify(
         &self,
         chain: &quorate_pki::Chain,
@@ -196,7 +196,8 @@ fn check(request: &http::Request<tonic::body::Body>, security: &Security) -> Res
     Ok(())
 }
 
-/// Where accepted connections go. Only those that may call as nodes get large HTTP/2 windows, because a window is memory that the caller can fill.
+/// The channels to the three gRPC servers. Only connections that may call as nodes get large HTTP/2 windows, because a window is
+/// memory that the caller can fill.
 #[derive(Clone)]
 struct Accepted {
     nodes: mpsc::UnboundedSender<io::Result<PeerStream>>,
@@ -204,7 +205,8 @@ struct Accepted {
     bulk: mpsc::UnboundedSender<io::Result<PeerStream>>,
 }
 
-/// The channels hold at most [`UNPROVEN_MAX`] connections that are not evicted.
+/// Accepts connections, and passes them on after their handshake. The unbounded channels hold at most [`UNPROVEN_MAX`]
+/// connections that are not evicted.
 async fn accept(
     listener: TcpListener,
     security: Arc<Security>,

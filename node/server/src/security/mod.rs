@@ -47,10 +47,10 @@ pub struct Security {
     keychain: Arc<Keychain>,
     data_dir: PathBuf,
     node: u64,
-    /// New at every start.
+    /// The node's TLS key, which is generated at every start.
     key: PrivateKey,
     current: watch::Sender<Arc<Current>>,
-    /// The file's content.
+    /// The settings as last saved in the data directory.
     saved: Mutex<Stored>,
     pub(crate) api: ApiCertificate,
     pub(crate) audit: AuditLog,
@@ -61,7 +61,7 @@ pub struct Security {
     found_untrusted: tokio::sync::Notify,
 }
 
-/// What connections are decided on. It is replaced whole.
+/// The settings and certificates against which connections are checked. An update replaces the whole value.
 #[derive(Clone)]
 pub(crate) struct Current {
     pub(crate) stored: Stored,
@@ -178,7 +178,7 @@ impl Security {
         })
     }
 
-    /// For blobs. Every node that has them has TLS.
+    /// How this node reaches the others for blob transfers. It always uses TLS, because every release with blobs supports TLS.
     pub(crate) fn connect_bulk(self: &Arc<Self>) -> Connect {
         let this = Arc::clone(self);
         Connect::bulk_over(move |address| {
@@ -236,7 +236,7 @@ impl Security {
     }
 }
 
-/// How a machine that is joining reaches nodes. Without trusted CAs it also reaches those of the first release.
+/// How a joining machine connects to nodes. With `Trust::Anyone` it also reaches nodes of the first release, which have no TLS.
 pub(crate) fn connect_as_stranger(trust: Trust, credential: Option<Credential>) -> Connect {
     Connect::over(move |address| {
         dial(

@@ -13,13 +13,13 @@ use tokio::time::sleep;
 use super::{Current, Security, listener, store};
 use crate::clock;
 
-/// A removal or a new setting takes effect within this.
+/// The time within which a node's removal or a new setting takes effect.
 const FOLLOW_EVERY: Duration = Duration::from_millis(100);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Well within the time that a sole founder waits.
+/// The pause before a member that lost its disk is notified. It is much shorter than a single node waits before founding a cluster.
 const NOTIFY_EVERY: Duration = Duration::from_millis(200);
 const WARN_EVERY: Duration = Duration::from_secs(3600);
-/// Half the life of a certificate.
+/// A certificate is renewed after half of its lifetime.
 const RENEW_AFTER_MS: u64 = 30 * 60_000;
 
 impl Security {
@@ -31,7 +31,7 @@ impl Security {
                 self.follow(&consensus);
                 self.save(&consensus).await;
                 self.audit.flush(&consensus).await;
-                // Time alone renews the certificate.
+                // Also wake on a timer, because the certificate must be renewed even if nothing changes.
                 tokio::select! {
                 Ok(()) = applied.changed() => {}
                 () = self.audit.recorded.notified() => {}
@@ -55,7 +55,8 @@ impl Security {
         );
     }
 
-    /// Takes over what the state says, unless the file is newer.
+    /// Adopts the security settings in the replicated state, unless the saved settings are newer. Also renews the certificates
+    /// when they are due.
     pub(crate) fn follow(&self, consensus: &Consensus) {
         let (state, mut next) = (consensus.state(), Current::clone(&self.current()));
         let settings = Settings::of(&state);
@@ -119,7 +120,7 @@ impl Security {
         }
     }
 
-    /// Requires TLS of nodes once none can go back to an older release, and each has shown that it has the same CA.
+    /// Starts to require TLS between nodes, once no node can be downgraded and every node has shown that it has the same CA.
     async fn verify_nodes(&self, consensus: &Consensus) {
         let mut verified = BTreeSet::from([consensus.node()]);
         while !self.current().stored.requires_node_tls() {
@@ -149,8 +150,9 @@ impl Security {
         }
     }
 
-    /// A member that lost its key file with its disk has made a new CA, so no call reaches it over TLS. Until it has founded a cluster it accepts
-    /// plain calls, so one can notify it that it is known with another store.
+    /// Tells a member that lost its disk that the cluster knows it with another store. Such a member also lost its key file and
+    /// made a new CA, so TLS calls to it fail. It accepts plain calls until it has founded a cluster, so the notice is sent
+    /// without TLS.
     async fn notify_emptied_members(&self, consensus: &Consensus) {
         loop {
             self.found_untrusted.notified().await;

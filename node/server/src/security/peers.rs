@@ -21,10 +21,10 @@ pub(super) enum Peer {
     },
 }
 
-/// RPCs that the same callers may use.
+/// A class of RPCs that share one access rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rpc {
-    /// Carries its own proof, a token or an invitation.
+    /// RPCs for joining. The request authenticates itself with a token or an invitation.
     Join,
     /// `Raft.Admit`, by which a node also learns that it was removed.
     Admit,
@@ -51,7 +51,7 @@ impl Rpc {
 }
 
 impl Peer {
-    /// By the chain that a TLS client has shown.
+    /// Identifies a peer by the certificate chain that it presented.
     pub(super) fn of(
         chain: &[CertificateDer<'_>],
         authorities: &Authorities,
@@ -76,7 +76,7 @@ impl Peer {
         Self::Stranger(Some(refusal))
     }
 
-    /// `Err` is what the caller is told.
+    /// Checks whether this peer may call `rpc`. The error text is sent to the caller.
     pub(super) fn may_call(
         &self,
         rpc: Rpc,
@@ -103,7 +103,7 @@ impl Peer {
 mod tests {
     use super::*;
 
-    /// The allowed ones of Join, Admit, Agent and Node, as `Jagn`.
+    /// The RPC classes that `peer` may call, one letter each: `J` for Join, `a` for Admit, `g` for Agent, `n` for Node.
     fn allowed(peer: &Peer, stored: &Stored) -> String {
         let all = [
             (Rpc::Join, 'J'),

@@ -1,4 +1,5 @@
-//! The copy of the security settings in the data directory. A node needs them to reach the others, and so before it has their log.
+//! Keeps a copy of the security settings in the data directory. A node needs them to connect to the other nodes, before it can
+//! receive the Raft log.
 
 use std::io;
 use std::path::Path;
@@ -32,7 +33,7 @@ impl Stored {
     }
 }
 
-/// Without the file, the cluster is open.
+/// Reads the settings. If the file is missing, returns the defaults, which allow connections without TLS.
 pub(super) fn load(data_dir: &Path) -> io::Result<Stored> {
     match Fs.read(&data_dir.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::default()),
@@ -44,12 +45,12 @@ pub(crate) fn save(data_dir: &Path, stored: &Stored) -> io::Result<()> {
     write_secret(&data_dir.join(FILE), &stored.encode())
 }
 
-/// For a directory in which another cluster begins.
+/// Deletes the settings, before the directory is used for another cluster.
 pub(crate) fn remove(data_dir: &Path) -> io::Result<()> {
     remove_secret(&data_dir.join(FILE))
 }
 
-/// The node does not read this file, so a failure is only logged.
+/// Writes the CA's certificates for clients. The node does not read this file, so a failure is only logged.
 pub(super) fn save_bundle(data_dir: &Path, authorities: &Authorities) {
     if let Err(error) = write_secret(&data_dir.join(BUNDLE), &authorities.bundle()) {
         tracing::warn!(%error, "{BUNDLE} cannot be written; `quorate ca show` prints it");

@@ -1,5 +1,5 @@
-//! What a signature proves here, shown by three means: AWS's own signing test suite, another signer as an oracle, and one
-//! attack for each known way to get verification wrong.
+//! Tests signature verification in three ways: with AWS's signing test suite, with AWS's signer as an oracle, and with one attack
+//! for each known verification mistake.
 
 #![allow(clippy::unwrap_used)]
 
@@ -41,7 +41,7 @@ fn refusal(request: &Request<Vec<u8>>) -> (Kind, String) {
     (exception.kind(), exception.message().to_owned())
 }
 
-/// The same, signed as it should be.
+/// A correctly signed `ListClusters` call.
 fn signed_call() -> Request<Vec<u8>> {
     Signer::default().sign(call("ListClusters", "{}"))
 }

@@ -1,4 +1,4 @@
-//! Whatever AWS's own signer signs is accepted, and no change to what it signed is.
+//! Property tests: every request that AWS's signer signs is accepted, and every altered request is rejected.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -70,7 +70,7 @@ fn request() -> impl Strategy<Value = Request<Vec<u8>>> {
     })
 }
 
-/// One change that means something else.
+/// Applies one change that alters the request's meaning.
 fn changed(mut request: Request<Vec<u8>>, kind: usize, place: Index) -> Request<Vec<u8>> {
     match kind {
         0 => request.body_mut().push(0),

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::*;
 use crate::sigv4::keys::derive;
 
-/// Cases of the suite, so that a case which is not found is noticed.
+/// The number of cases in the suite, so that a missing case is noticed.
 const CASES: usize = 40;
 
 /// Where cargo keeps the sources of `aws-sigv4`.
@@ -144,12 +144,12 @@ fn check_case(directory: &Path) {
     let canonical = example.canonical();
     let expected = read("header-canonical-request.txt");
     if name.starts_with("double-") {
-        // Older cases whose files disagree about date and content: only how they escape the target is meant.
+        // The files of these older cases disagree about date and content, so only the escaping of the target is compared.
         let target = |text: &str| text.lines().take(3).map(String::from).collect::<Vec<_>>();
         return assert_eq!(target(&canonical), target(&expected), "{name}");
     }
     let context: Value = serde_json::from_str(&read("context.json")).unwrap();
-    // Only S3 signs paths as they come; for us such a request is one whose path was changed.
+    // Only S3 signs paths without normalizing them. Quorate treats such a request as altered.
     if context["normalize"] == false && canonical != expected {
         assert!(
             example.target.contains("//") || example.target.contains("/."),
@@ -191,7 +191,7 @@ fn check_signature(
         hex::encode(claim.signature),
         "{name}"
     );
-    // A token that is added after signing is the one case of the suite that we refuse: it is a header nobody vouches for.
+    // Quorate rejects one case of the suite: a token that is added after signing, because that header is unsigned.
     assert_eq!(
         claim.check_signed(&head).is_err(),
         name == "post-sts-header-after",

@@ -1,4 +1,4 @@
-//! The URLs at which balancers lead to a service.
+//! Finds the URLs at which load balancers expose a service.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::ui::widgets::{Tone, notice};
 
 const SHOWN_MAX: usize = 6;
 
-/// Nothing for a user who may not read the balancers.
+/// Renders the service's URLs. The result is empty for a user who may not read the load balancers.
 pub(super) async fn links(cx: &Context, service: &ecs::Service) -> Markup {
     let all = urls(cx, &super::target_groups(service))
         .await
@@ -22,7 +22,7 @@ pub(super) async fn links(cx: &Context, service: &ecs::Service) -> Markup {
     html! { @if !all.is_empty() { (notice(Tone::Plain, links)) } }
 }
 
-/// A TCP listener may serve anything. Most serve HTTP.
+/// A listener's URL. A TCP listener may serve any protocol, but is shown as HTTP because that is the most common.
 fn url(listener: &elbv2::Listener, host: &str, path: &str) -> String {
     let (scheme, usual) = if matches!(&*listener.protocol, "HTTPS" | "TLS") || listener.port == 443
     {

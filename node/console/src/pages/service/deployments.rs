@@ -81,7 +81,7 @@ impl Deployment {
         self.0.status == "IN_PROGRESS"
     }
 
-    /// The hook at which it waits for a person.
+    /// The lifecycle hook at which the deployment is paused, if any.
     pub(crate) fn pause(&self) -> Option<&ecs::DeploymentLifecycleHookDetail> {
         self.0.lifecycle_hook_details.iter().find(|hook| {
             self.is_in_progress() && hook.target_type == "PAUSE" && hook.status == "AWAITING_ACTION"
@@ -138,7 +138,7 @@ impl Deployment {
         )
     }
 
-    /// Stopped tasks are kept for an hour, so an older deployment has only its reason.
+    /// The first cause of the deployment's failure. Stopped tasks are kept for an hour, so an older deployment shows only its status reason.
     async fn cause(&self, cx: &Context, service: &ecs::Service, is_ailing: bool) -> Option<Cause> {
         if self.0.status == "SUCCESSFUL" && !is_ailing {
             return None;

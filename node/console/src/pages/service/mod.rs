@@ -19,7 +19,7 @@ use crate::routes::no_such_page;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{
-    Tone, badge, begin, card, facts, moment, notice, prose, resource, section, shell,
+    Tone, badge, card, empty_state, facts, moment, notice, prose, resource, section, shell,
 };
 
 const TABS: &[(&str, &str)] = &[
@@ -69,7 +69,7 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
             tasks::table(
                 cx,
                 json!({"serviceName": name}),
-                begin("The service has no such tasks.", ""),
+                empty_state("The service has no matching tasks.", ""),
             )
             .await?
         }
@@ -81,7 +81,7 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
         }
         "logs" => logs::viewer(cx, "service", name).await,
         "targets" => {
-            let empty = begin(
+            let empty = empty_state(
                 "The service has no targets. To put it behind a load balancer:",
                 &shell(&cx.cluster, &["quorate", "service", "expose", name], &[]),
             );

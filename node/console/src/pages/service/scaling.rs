@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::api::{Result, call};
 use crate::context::Context;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{begin, card, facts, shell};
+use crate::ui::widgets::{card, empty_state, facts, shell};
 
 pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
     let id = format!("service/{}/{name}", cx.cluster);
@@ -69,9 +69,9 @@ pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
         .with("Cause", Kind::Prose, |it| &it.cause);
     Ok(html! {
         (card("Autoscaling", "", facts(&[("Tasks", &format!("{} to {}", target.min_capacity, target.max_capacity)), ("Suspended", &suspended.join(", "))])))
-        (List::new(cx, "Policies", policies).prefix("policies.").show( "It has no policy."))
+        (List::new(cx, "Policies", policies).prefix("policies.").show( "The service has no scaling policy."))
         @if !scheduled.is_empty() { (List::new(cx, "Scheduled actions", actions).prefix("scheduled.").show( "")) }
-        (List::new(cx, "Activities", activities).sorted("-when").show( "It has not scaled yet."))
+        (List::new(cx, "Activities", activities).sorted("-when").show( "The service has not scaled yet."))
     })
 }
 
@@ -95,7 +95,7 @@ fn no_scaling_card(cx: &Context, name: &str) -> Markup {
     card(
         "Autoscaling",
         "",
-        html! { div.empty { (begin("The service does not scale by itself. To follow its CPU use:", &line)) } },
+        html! { div.empty { (empty_state("The service does not scale by itself. To scale it by CPU use:", &line)) } },
     )
 }
 

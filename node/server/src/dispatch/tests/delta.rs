@@ -1,4 +1,4 @@
-//! Assignment deltas and their rendering. Pure.
+//! Tests how assignment deltas are computed and encoded, without a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,9 @@ use quorate_proto::agent as wire;
 
 use super::{World, arn_scope, instance, observe, register, session, start, stop, task};
 use crate::dispatch::assignment::{deltas, full_set};
-use crate::dispatch::delta::{AssignmentDelta, Sent, Standing, delta, delta_of, standing};
+use crate::dispatch::delta::{
+    AssignmentDelta, Sent, SessionStatus, delta, delta_of, session_status,
+};
 
 #[test]
 fn a_new_stream_gets_only_live_tasks() {
@@ -22,7 +24,7 @@ fn a_new_stream_gets_only_live_tasks() {
         .apply(observe(instance(1), 1, 2, TaskStatus::Stopped))
         .unwrap();
     let all = delta(&world.state, instance(1), &Sent::default());
-    assert_eq!(all.told, [(task(1), false)]);
+    assert_eq!(all.assigned, [(task(1), false)]);
     let full = full_set(&world.state, &arn_scope(), &all, false).remove(0);
     assert_eq!(full.applied_index, world.state.applied_index());
     assert_eq!(full.assignments.len(), 1);
@@ -87,13 +89,13 @@ fn a_task_is_assigned_once_stopped_once_and_forgotten_once() {
         delta
     };
     world.apply(start(1, instance(1))).unwrap();
-    assert_eq!(next(&world).told, [(task(1), false)]);
+    assert_eq!(next(&world).assigned, [(task(1), false)]);
     world
         .apply(observe(instance(1), 1, 1, TaskStatus::Running))
         .unwrap();
     assert_eq!(next(&world), AssignmentDelta::default());
     world.apply(stop(1)).unwrap();
-    assert_eq!(next(&world).told, [(task(1), true)]);
+    assert_eq!(next(&world).assigned, [(task(1), true)]);
     assert_eq!(next(&world), AssignmentDelta::default());
     world
         .apply(observe(instance(1), 1, 1, TaskStatus::Stopped))
@@ -108,7 +110,7 @@ fn no_assignment_is_sent_before_the_forgotten_tasks() {
     world.apply(start(2, instance(1))).unwrap();
     for count in [0, 1, 400] {
         let changed = AssignmentDelta {
-            told: vec![(task(2), false); count],
+            assigned: vec![(task(2), false); count],
             forgotten: vec![task(1)],
         };
         let messages = deltas(&world.state, &arn_scope(), &changed, false);
@@ -126,7 +128,7 @@ fn an_agent_s_own_report_is_not_sent_back() {
     let mut world = World::new();
     let is_told = |world: &mut World, command| {
         world.apply(command).unwrap();
-        !std::mem::take(&mut world.news).is_empty()
+        !std::mem::take(&mut world.pending_changes).is_empty()
     };
     assert!(is_told(&mut world, start(1, instance(1))));
     let running = observe(instance(1), 1, 1, TaskStatus::Running);
@@ -143,7 +145,7 @@ fn many_assignments_go_out_in_small_pieces_that_do_not_repeat_the_definition() {
         world.apply(start(number, instance(1))).unwrap();
     }
     let mut all = delta(&world.state, instance(1), &Sent::default());
-    all.told = all.told.repeat(20);
+    all.assigned = all.assigned.repeat(20);
     let deltas = deltas(&world.state, &arn_scope(), &all, false);
     assert!(deltas.len() > 1 && deltas.iter().all(|delta| delta.encoded_len() < 40 << 10));
     assert_eq!(
@@ -168,29 +170,29 @@ fn many_assignments_go_out_in_small_pieces_that_do_not_repeat_the_definition() {
 #[test]
 fn a_session_lasts_until_the_state_ends_it() {
     let mut world = World::new();
-    let now = |world: &World| standing(&world.state, instance(1), session(1));
-    assert_eq!(now(&world), Standing::Current);
+    let now = |world: &World| session_status(&world.state, instance(1), session(1));
+    assert_eq!(now(&world), SessionStatus::Current);
     let disconnect = Command::Disconnect {
         instance: instance(1),
         session: session(1),
     };
     world.apply(disconnect).unwrap();
-    assert_eq!(now(&world), Standing::Lapsed);
+    assert_eq!(now(&world), SessionStatus::Lapsed);
     world.apply(register(1, 5)).unwrap();
-    assert_eq!(now(&world), Standing::Superseded);
+    assert_eq!(now(&world), SessionStatus::Superseded);
     let deregister = Command::DeregisterInstance {
         instance: instance(1),
         force: true,
     };
     world.apply(deregister).unwrap();
-    assert_eq!(now(&world), Standing::Gone);
+    assert_eq!(now(&world), SessionStatus::Gone);
     assert_eq!(
-        standing(&world.state, instance(9), session(1)),
-        Standing::Gone
+        session_status(&world.state, instance(9), session(1)),
+        SessionStatus::Gone
     );
 }
 
-/// What an agent makes of what it hears: the tasks it has to run, and those it has to stop.
+/// An agent's view of its assignments: each task, and whether it must stop.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Listener(BTreeMap<String, bool>);
 
@@ -225,16 +227,16 @@ fn any_command() -> impl Strategy<Value = Command> {
 }
 
 proptest! {
-    /// However reading is spread over time, deltas lead where a full set leads.
+    /// Applying deltas gives the same result as a full set, however the changes are batched.
     #[test]
     fn deltas_lead_where_a_full_set_leads(steps in prop::collection::vec((any_command(), any::<bool>()), 1..60)) {
         let mut world = World::new();
         let (mut sent, mut listener) = (Sent::default(), Listener::default());
         for (command, look) in steps {
-            // Rejections are part of the story: they change nothing.
+            // Random commands may be rejected, which changes nothing.
             let _ = world.apply(command);
             if look {
-                let delta = delta_of(&world.state, instance(1), &sent, &std::mem::take(&mut world.news));
+                let delta = delta_of(&world.state, instance(1), &sent, &std::mem::take(&mut world.pending_changes));
                 sent.note(&delta);
                 deltas(&world.state, &arn_scope(), &delta, false).into_iter().for_each(|delta| listener.hear(delta));
                 prop_assert_eq!(&listener, &Listener::of_full_set(&world.state));

@@ -1,4 +1,4 @@
-//! Dispatch, from the pure difference to real streams against a real node. Here: values that the stories share.
+//! Fixtures for the dispatch tests, which cover both the pure delta computation and real streams to a real node.
 #![allow(clippy::unwrap_used)]
 
 mod delta;
@@ -165,12 +165,12 @@ fn observe(on: InstanceId, by: u128, number: u128, status: TaskStatus) -> Comman
 #[derive(Default)]
 struct World {
     state: State,
-    /// Tasks of which conversations were told, until somebody takes them.
-    news: BTreeSet<TaskId>,
+    /// The changed tasks that conversations would be notified of. Tests drain this set.
+    pending_changes: BTreeSet<TaskId>,
 }
 
 impl World {
-    /// With instances 1 and 2, each in the session of its number, and `web:1`.
+    /// A state with `web:1` and instances 1 and 2. Each instance's session id equals its number.
     fn new() -> Self {
         let mut world = Self::default();
         for command in [
@@ -200,7 +200,7 @@ impl World {
             if let Change::Task { task, .. } = change
                 && needs_delivery(&self.state, &task, index)
             {
-                self.news.insert(task);
+                self.pending_changes.insert(task);
             }
         }
         applied.outcomes.remove(0)

@@ -1,4 +1,4 @@
-//! One real node on loopback, and a hand-driven agent.
+//! Test fixtures: a real node on loopback, and a fake agent that the test drives.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ use tonic::transport::Server;
 use super::arn_scope;
 use crate::dispatch::Dispatch;
 
-/// How long anything here may take: the machines that run it are busy.
+/// The timeout of every wait. It is long, because test machines are busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until the node's state is as `fact` says.
+/// Waits until `fact` holds for the node's state.
 pub(super) async fn eventually(node: &Node, what: &str, fact: impl Fn(&State) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !fact(&node.consensus.state()) {
@@ -67,7 +67,7 @@ impl Node {
             .serve_with_incoming(TcpListenerStream::new(listener));
         let stopping = stop.clone();
         let serving = tokio::spawn(async move {
-            // Without waiting for open streams, as when a process ends.
+            // Stop without waiting for open streams, as when a process ends.
             let _ = stopping.run_until_cancelled(serving).await;
         });
         Self {
@@ -80,7 +80,7 @@ impl Node {
         }
     }
 
-    /// Carries out a command by the side of the agents.
+    /// Submits a command directly, without an agent.
     pub(super) async fn submit(&self, number: u128, command: Command) -> Outcome {
         let item = quorate_core::Item {
             request: RequestId::from_u128(number),
@@ -103,40 +103,40 @@ impl Node {
     }
 }
 
-/// An agent that says what it is told to say.
+/// A fake agent that sends only the messages that the test gives it.
 pub(super) struct Agent {
-    say: mpsc::Sender<wire::FromAgent>,
-    hear: Streaming<wire::ToAgent>,
+    sender: mpsc::Sender<wire::FromAgent>,
+    inbound: Streaming<wire::ToAgent>,
 }
 
 impl Agent {
     /// Opens a stream and registers.
     pub(super) async fn connect(node: &Node, register: wire::Register) -> Self {
         let client = AgentGatewayClient::connect(format!("http://{}", node.address)).await;
-        let (say, outbox) = mpsc::channel(16);
+        let (sender, outbox) = mpsc::channel(16);
         let stream = client
             .unwrap()
             .session(ReceiverStream::new(outbox))
             .await
             .unwrap();
         let agent = Self {
-            say,
-            hear: stream.into_inner(),
+            sender,
+            inbound: stream.into_inner(),
         };
-        agent.say(from_agent::Body::Register(register)).await;
+        agent.send(from_agent::Body::Register(register)).await;
         agent
     }
 
-    pub(super) async fn say(&self, body: from_agent::Body) {
-        let word = wire::FromAgent { body: Some(body) };
-        self.say.send(word).await.unwrap();
+    pub(super) async fn send(&self, body: from_agent::Body) {
+        let message = wire::FromAgent { body: Some(body) };
+        self.sender.send(message).await.unwrap();
     }
 
-    /// The next word, or none where the node closed the stream.
+    /// The next message, or `None` if the node closed the stream.
     pub(super) async fn next(&mut self) -> Option<to_agent::Body> {
-        let word = timeout(TIMEOUT, self.hear.message()).await;
-        let word = word.expect("the node says something in time").unwrap();
-        word.map(|word| word.body.unwrap())
+        let message = timeout(TIMEOUT, self.inbound.message()).await;
+        let message = message.expect("the node says something in time").unwrap();
+        message.map(|message| message.body.unwrap())
     }
 
     pub(super) async fn welcome(&mut self) -> wire::Welcome {
@@ -153,7 +153,7 @@ impl Agent {
         }
     }
 
-    /// The next delta; the members of the cluster may become known meanwhile.
+    /// The next delta. Lists of the cluster's nodes that arrive first are skipped.
     pub(super) async fn delta(&mut self) -> wire::Delta {
         match self.next_but_nodes().await {
             Some(to_agent::Body::Delta(delta)) => delta,

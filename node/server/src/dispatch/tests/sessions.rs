@@ -1,11 +1,11 @@
-//! Stories of agents on a real node, over real streams.
+//! Tests agent sessions against a real node, over real gRPC streams.
 
 use quorate_core::Command;
 use quorate_core::state::{InstanceStatus, TaskStatus};
 use quorate_proto::agent as wire;
 use quorate_proto::agent::from_agent::Body as Outbox;
 use quorate_proto::agent::refused::Code;
-use quorate_proto::agent::to_agent::Body as Hear;
+use quorate_proto::agent::to_agent::Body as Incoming;
 
 use super::node::{Agent, Node, eventually};
 use super::{define_web, start, stop, task};
@@ -46,7 +46,7 @@ fn report_of(seq: u64, number: u128, status: &str) -> wire::Report {
     }
 }
 
-/// A registered agent that has heard its full set, and its instance id.
+/// Registers an agent and receives its full set. Returns the agent and its instance id.
 async fn registered(node: &Node, session: u128, instance_id: &str) -> (Agent, String) {
     let mut agent = Agent::connect(node, registration(session, instance_id)).await;
     let welcome = agent.welcome().await;
@@ -69,31 +69,31 @@ async fn a_task_is_assigned_reported_stopped_and_forgotten() {
     );
     assert!(assignment.fencing_index <= delta.applied_index);
 
-    agent.say(report(1, 1, "RUNNING")).await;
+    agent.send(report(1, 1, "RUNNING")).await;
     assert_eq!(
         agent.next_but_nodes().await,
-        Some(Hear::Ack(wire::Ack { seq: 1 }))
+        Some(Incoming::Ack(wire::Ack { seq: 1 }))
     );
     let state = node.consensus.state();
     assert_eq!(state.task(&task(1)).unwrap().last, TaskStatus::Running);
 
     node.submit(3, stop(1)).await.unwrap();
     assert!(agent.delta().await.assignments[0].stop);
-    agent.say(report(2, 1, "STOPPED")).await;
-    let mut heard = [agent.next_but_nodes().await, agent.next_but_nodes().await];
-    heard.sort_by_key(|word| matches!(word, Some(Hear::Ack(_))));
-    let [Some(Hear::Delta(delta)), Some(Hear::Ack(ack))] = heard else {
-        panic!("wanted a delta and an acknowledgement, heard {heard:?}");
+    agent.send(report(2, 1, "STOPPED")).await;
+    let mut received = [agent.next_but_nodes().await, agent.next_but_nodes().await];
+    received.sort_by_key(|message| matches!(message, Some(Incoming::Ack(_))));
+    let [Some(Incoming::Delta(delta)), Some(Incoming::Ack(ack))] = received else {
+        panic!("wanted a delta and an acknowledgement, heard {received:?}");
     };
     assert_eq!(
         (delta.forgotten_task_ids, ack.seq),
         (vec![task(1).to_string()], 2)
     );
-    // What is sent again is acknowledged again.
-    agent.say(report(2, 1, "STOPPED")).await;
+    // A retransmitted report is acknowledged again.
+    agent.send(report(2, 1, "STOPPED")).await;
     assert_eq!(
         agent.next_but_nodes().await,
-        Some(Hear::Ack(wire::Ack { seq: 2 }))
+        Some(Incoming::Ack(wire::Ack { seq: 2 }))
     );
     node.end().await;
 }
@@ -110,7 +110,7 @@ async fn acknowledgements_that_are_not_awaited_come_with_a_heartbeat() {
         (2, "RUNNING", TaskStatus::Running),
     ] {
         agent
-            .say(Outbox::Report(wire::Report {
+            .send(Outbox::Report(wire::Report {
                 goes_on: true,
                 ..report_of(seq, 1, status)
             }))
@@ -124,17 +124,17 @@ async fn acknowledgements_that_are_not_awaited_come_with_a_heartbeat() {
         sent_ms: 7,
         ..wire::Heartbeat::default()
     };
-    // A session hears of what is committed a moment after the state shows it.
+    // The session learns of a commit a moment after the state shows it.
     let mut acknowledged = 0;
     while acknowledged < 2 {
-        agent.say(Outbox::Heartbeat(heartbeat.clone())).await;
-        let mut heard = agent.next_but_nodes().await;
-        if let Some(Hear::Ack(ack)) = heard {
+        agent.send(Outbox::Heartbeat(heartbeat.clone())).await;
+        let mut received = agent.next_but_nodes().await;
+        if let Some(Incoming::Ack(ack)) = received {
             assert!(ack.seq > acknowledged);
             acknowledged = ack.seq;
-            heard = agent.next_but_nodes().await;
+            received = agent.next_but_nodes().await;
         }
-        assert_eq!(heard, Some(Hear::Heartbeat(heartbeat.clone())));
+        assert_eq!(received, Some(Incoming::Heartbeat(heartbeat.clone())));
     }
     node.end().await;
 }
@@ -168,14 +168,14 @@ async fn an_agent_that_comes_back_finds_its_instance_and_its_tasks() {
     let (mut newest, _) = registered(&node, 3, &id).await;
     assert_eq!(back.refused().await.0, Code::Superseded);
     newest
-        .say(Outbox::Heartbeat(wire::Heartbeat {
+        .send(Outbox::Heartbeat(wire::Heartbeat {
             sent_ms: 7,
             ..wire::Heartbeat::default()
         }))
         .await;
     assert_eq!(
         newest.next_but_nodes().await,
-        Some(Hear::Heartbeat(wire::Heartbeat {
+        Some(Incoming::Heartbeat(wire::Heartbeat {
             sent_ms: 7,
             ..wire::Heartbeat::default()
         }))
@@ -196,11 +196,13 @@ async fn a_connected_agent_is_told_once_that_the_fleet_has_grown() {
         };
         Agent::connect(&node, register).await.welcome().await;
         first
-            .say(Outbox::Heartbeat(wire::Heartbeat::default()))
+            .send(Outbox::Heartbeat(wire::Heartbeat::default()))
             .await;
         match first.next_but_nodes().await {
-            Some(Hear::Heartbeat(reply)) if reply.heartbeat_ms == 0 => {}
-            Some(Hear::Heartbeat(reply)) => told.push((size, reply.heartbeat_ms, reply.silence_ms)),
+            Some(Incoming::Heartbeat(reply)) if reply.heartbeat_ms == 0 => {}
+            Some(Incoming::Heartbeat(reply)) => {
+                told.push((size, reply.heartbeat_ms, reply.silence_ms))
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -226,11 +228,11 @@ async fn refusals_say_what_to_do() {
     assert_eq!(code, Code::Inactive);
 
     let (mut agent, _) = registered(&node, 2, "").await;
-    agent.say(report(1, 1, "DREAMING")).await;
+    agent.send(report(1, 1, "DREAMING")).await;
     // A bad report ends no session.
     assert_eq!(
         agent.next_but_nodes().await,
-        Some(Hear::Ack(wire::Ack { seq: 1 }))
+        Some(Incoming::Ack(wire::Ack { seq: 1 }))
     );
     node.end().await;
 }

@@ -1,4 +1,4 @@
-//! The end of a line at the leader: has each call carried out by itself, all at the same time, and sends the answers back as they come.
+//! The leader's end of a forwarding stream. It executes the calls concurrently, and sends each response as soon as it is ready.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
 
-use super::{MESSAGES_AHEAD, WAITING, gather, turn};
+use super::{MESSAGES_AHEAD, WAITING, gather, next_ready};
 
-/// Takes the calls of another node, and gives the answers to them. `execute` is called as soon as a call is heard; what it gives is done on `runtime`, and
-/// given up with the line.
-pub(in super::super) fn take<F, A>(
+/// Serves the calls that another node forwards, and returns the stream of responses. `execute` is called as soon as a call
+/// arrives. Its future runs on `runtime`, and is aborted when the stream ends.
+pub(in super::super) fn serve_stream<F, A>(
     runtime: &Handle,
     calls: Streaming<Calls>,
     execute: F,
@@ -40,29 +40,29 @@ where
     A: Future<Output = SubmitReply> + Send + 'static,
 {
     let (answered, mut waiting) = mpsc::channel(WAITING);
-    let mut under_way = BTreeMap::new();
+    let mut in_flight = BTreeMap::new();
     loop {
         tokio::select! {
             biased;
-            heard = calls.message() => {
-                let Ok(Some(Calls { calls, given_up })) = heard else { return };
+            received = calls.message() => {
+                let Ok(Some(Calls { calls, given_up })) = received else { return };
                 for call in calls {
                     let number = call.number;
-                    let carrying = execute.clone()(call);
-                    let answering = answer(number, carrying, answered.clone());
-                    under_way.insert(number, AbortOnDropHandle::new(tokio::spawn(answering)));
+                    let execution = execute.clone()(call);
+                    let answering = answer(number, execution, answered.clone());
+                    in_flight.insert(number, AbortOnDropHandle::new(tokio::spawn(answering)));
                 }
                 for number in given_up {
-                    under_way.remove(&number);
+                    in_flight.remove(&number);
                 }
             }
-            taken = turn(&messages, &mut waiting) => {
-                let Some((room, first)) = taken else { return };
+            taken = next_ready(&messages, &mut waiting) => {
+                let Some((permit, first)) = taken else { return };
                 let answers = gather(first, &mut waiting, |one: &SubmitReply| one.body.len()).await;
                 for reply in &answers {
-                    under_way.remove(&reply.number);
+                    in_flight.remove(&reply.number);
                 }
-                room.send(Answers { answers });
+                permit.send(Answers { answers });
             }
         }
     }
@@ -71,14 +71,14 @@ where
 /// Answers one call. If that panics, its caller gets an unknown outcome at once.
 async fn answer(
     number: u64,
-    carrying: impl Future<Output = SubmitReply>,
+    execution: impl Future<Output = SubmitReply>,
     answered: mpsc::Sender<SubmitReply>,
 ) {
-    let carried = AssertUnwindSafe(carrying).catch_unwind().await;
+    let carried = AssertUnwindSafe(execution).catch_unwind().await;
     let reply = carried.unwrap_or_else(|_| SubmitReply {
         outcome_unknown: true,
         ..SubmitReply::default()
     });
-    // It fails once the stream has ended, and then no caller waits.
+    // Sending fails only after the stream has ended, when no caller waits any more.
     let _ = answered.send(SubmitReply { number, ..reply }).await;
 }

@@ -1,8 +1,10 @@
-//! One stream for all calls that a node forwards to the leader, for as long as both run. Sent alone, a call costs headers, a stream and a dozen
-//! wake-ups at each end. Here all calls that are waiting when the sender runs travel as one message, without a timer: singly when idle, many at once
-//! under load. Responses return in the same way as they complete, and are matched to callers by number.
+//! Forwards all of a node's writes to the leader over one long-lived gRPC stream.
 //!
-//! `outbound` is the end of the node that was called, `inbound` that of the leader. What a call means is known to neither.
+//! A separate RPC for each call would cost headers, a stream and a dozen wake-ups at each end. Instead, all calls that are
+//! waiting when the sender runs are batched into one message. There is no timer, so an idle node sends each call at once.
+//! Responses are batched in the same way, and are matched to callers by number.
+//!
+//! `outbound` is the forwarding node's end, and `inbound` is the leader's end. Neither interprets the calls.
 
 mod inbound;
 mod outbound;
@@ -10,26 +12,28 @@ mod outbound;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 
-pub(super) use self::inbound::take;
-pub(super) use self::outbound::{Lines, Passed};
+pub(super) use self::inbound::serve_stream;
+pub(super) use self::outbound::{ForwardOutcome, LeaderStreams};
 
-/// Calls, or responses, that wait for the next message. Further senders block.
+/// How many calls or responses may wait for the next message. Further senders block.
 const WAITING: usize = 1024;
-/// Messages between a stream and its connection: the one being sent, and the next. Whatever arrives meanwhile is batched into the one after them.
+/// How many messages are buffered for the connection: the message being sent, and the next. Anything that arrives meanwhile is
+/// batched into a third.
 const MESSAGES_AHEAD: usize = 2;
-/// Bodies of so many bytes make a message full: with one more of the greatest size it is still what gRPC takes.
+/// A message is full once its bodies reach this size. With one more body of the maximum size, it is still within gRPC's limit.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// Waits for something to send, and for room to send it. Nothing is taken before both are there; `None` once the stream is over.
-async fn turn<'a, M, T>(
+/// Waits for capacity to send a message, and then for its first item. Cancel-safe. Returns `None` once the stream has ended.
+async fn next_ready<'a, M, T>(
     messages: &'a mpsc::Sender<M>,
     waiting: &mut mpsc::Receiver<T>,
 ) -> Option<(mpsc::Permit<'a, M>, T)> {
-    let room = messages.reserve().await.ok()?;
-    Some((room, waiting.recv().await?))
+    let permit = messages.reserve().await.ok()?;
+    Some((permit, waiting.recv().await?))
 }
 
-/// `first` and the requests queued after it, up to the size of one message. It yields first, so that runnable tasks can add theirs.
+/// Collects `first` and the items queued after it, up to the size of one message. It yields first, so that runnable tasks can
+/// queue their items.
 async fn gather<T>(first: T, waiting: &mut mpsc::Receiver<T>, bytes: fn(&T) -> usize) -> Vec<T> {
     yield_now().await;
     let mut total = bytes(&first);

@@ -16,38 +16,39 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Streaming};
 
-use super::{MESSAGES_AHEAD, WAITING, gather, turn};
+use super::{MESSAGES_AHEAD, WAITING, gather, next_ready};
 
 /// gRPC's message limit: one response of the greatest size, plus a full message before it.
 const ANSWERS_BYTES: usize = 8 << 20;
-/// A leader whose program knows no lines is asked again after this: by then it may run another.
+/// How long to wait before offering a stream again to a leader that does not support it. The leader may have been upgraded by then.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
 
-/// What came of passing a call on.
+/// The outcome of forwarding a call.
 #[derive(Debug)]
-pub(in super::super) enum Passed {
+pub(in super::super) enum ForwardOutcome {
     /// The leader's answer.
     Answered(SubmitReply),
-    /// The leader never heard of it.
+    /// The call was not sent, so the leader cannot have executed it.
     Unsent,
     /// The stream broke after the call was sent, so the outcome is unknown.
     Lost,
-    /// The leader's program is of before there were lines. The call was not sent, and has to go by itself.
-    ByItself(SubmitRequest),
+    /// The leader's release has no forwarding streams. The call was not sent, and needs a separate RPC.
+    NeedsSeparateRpc(SubmitRequest),
 }
 
 /// The leader and its term.
 type LeaderTerm = (NodeId, u64);
 
-/// This node's stream to the leader. Each term and each connection has its own, because a node that leads again may have another address and version.
-pub(in super::super) struct Lines {
-    /// Where lines run.
+/// Holds this node's current stream to the leader. Each term and each connection gets a new stream, because a node that leads
+/// again may have another address and version.
+pub(in super::super) struct LeaderStreams {
+    /// The runtime that streams run on.
     runtime: Handle,
-    now: Mutex<Option<(LeaderTerm, Arc<Line>)>>,
+    now: Mutex<Option<(LeaderTerm, Arc<LeaderStream>)>>,
 }
 
-impl Lines {
-    /// No line yet.
+impl LeaderStreams {
+    /// Opens no stream yet. The first call to [`Self::to`] does.
     pub(in super::super) fn new(runtime: Handle) -> Self {
         Self {
             runtime,
@@ -55,69 +56,70 @@ impl Lines {
         }
     }
 
-    /// The line to `leader` in `term`, over what `connect` gives if there is none that works. Calls on the line before it are carried to their end.
+    /// The stream to `leader` in `term`. If no working stream exists, one is opened with `connect`. Calls on the previous stream
+    /// run to completion.
     pub(in super::super) fn to(
         &self,
         leader: NodeId,
         term: u64,
         connect: impl FnOnce() -> Wire,
-    ) -> Arc<Line> {
-        let office = (leader, term);
+    ) -> Arc<LeaderStream> {
+        let leader_term = (leader, term);
         let mut now = self.now.lock();
-        if let Some((known, line)) = &*now
-            && *known == office
-            && !line.calls.is_closed()
+        if let Some((known, stream)) = &*now
+            && *known == leader_term
+            && !stream.calls.is_closed()
         {
-            return Arc::clone(line);
+            return Arc::clone(stream);
         }
-        let line = Arc::new(Line::open(connect(), &self.runtime));
-        *now = Some((office, Arc::clone(&line)));
-        line
+        let stream = Arc::new(LeaderStream::open(connect(), &self.runtime));
+        *now = Some((leader_term, Arc::clone(&stream)));
+        stream
     }
 }
 
 /// A stream to a leader. It ends when its last handle is dropped.
-pub(in super::super) struct Line {
-    calls: mpsc::Sender<Waiting>,
-    _carrying: AbortOnDropHandle<()>,
+pub(in super::super) struct LeaderStream {
+    calls: mpsc::Sender<QueuedCall>,
+    _task: AbortOnDropHandle<()>,
 }
 
-/// A call on its way, and who waits for what comes of it.
-struct Waiting {
+/// A queued call, and the channel for its outcome.
+struct QueuedCall {
     call: SubmitRequest,
-    answer: oneshot::Sender<Passed>,
+    answer: oneshot::Sender<ForwardOutcome>,
 }
 
-impl Line {
+impl LeaderStream {
     fn open(wire: Wire, runtime: &Handle) -> Self {
         let (calls, waiting) = mpsc::channel(WAITING);
         Self {
             calls,
-            _carrying: AbortOnDropHandle::new(runtime.spawn(carry(wire, waiting))),
+            _task: AbortOnDropHandle::new(runtime.spawn(run_stream(wire, waiting))),
         }
     }
 
     /// Forwards a call and waits for its result. Dropping the future cancels the call.
-    pub(in super::super) async fn pass_on(&self, call: SubmitRequest) -> Passed {
+    pub(in super::super) async fn forward(&self, call: SubmitRequest) -> ForwardOutcome {
         let (answer, answered) = oneshot::channel();
-        if self.calls.send(Waiting { call, answer }).await.is_err() {
-            return Passed::Unsent;
+        if self.calls.send(QueuedCall { call, answer }).await.is_err() {
+            return ForwardOutcome::Unsent;
         }
-        answered.await.unwrap_or(Passed::Lost)
+        answered.await.unwrap_or(ForwardOutcome::Lost)
     }
 }
 
-/// Opens the stream and carries calls until it breaks. The first call leaves when the leader has taken the stream: so it is known of all that wait
-/// until then that they were not sent.
-async fn carry(wire: Wire, mut waiting: mpsc::Receiver<Waiting>) {
+/// Opens the stream, and forwards calls until it breaks. No call is sent before the leader has accepted the stream. So if opening
+/// fails, all queued calls are known to be unsent.
+async fn run_stream(wire: Wire, mut waiting: mpsc::Receiver<QueuedCall>) {
     let (messages, body) = mpsc::channel(MESSAGES_AHEAD);
     let mut client = RelayClient::new(wire).max_decoding_message_size(ANSWERS_BYTES);
-    let mut unsent: fn(SubmitRequest) -> Passed = |_| Passed::Unsent;
+    let mut unsent: fn(SubmitRequest) -> ForwardOutcome = |_| ForwardOutcome::Unsent;
     match client.session(ReceiverStream::new(body)).await {
-        Ok(answers) => converse(&messages, answers.into_inner(), &mut waiting).await,
+        Ok(answers) => exchange(&messages, answers.into_inner(), &mut waiting).await,
         Err(status) if status.code() == Code::Unimplemented => {
-            unsent = Passed::ByItself;
-            let _ = timeout(ASK_AGAIN, give_back(&mut waiting, unsent)).await;
+            unsent = ForwardOutcome::NeedsSeparateRpc;
+            let _ = timeout(ASK_AGAIN, return_unsent(&mut waiting, unsent)).await;
         }
         Err(status) => {
             tracing::debug!(code = ?status.code(), message = status.message(), "there is no connection to the leader");
@@ -125,37 +127,40 @@ async fn carry(wire: Wire, mut waiting: mpsc::Receiver<Waiting>) {
     }
     // Later callers open a new stream.
     waiting.close();
-    give_back(&mut waiting, unsent).await;
+    return_unsent(&mut waiting, unsent).await;
 }
 
-async fn give_back(waiting: &mut mpsc::Receiver<Waiting>, unsent: fn(SubmitRequest) -> Passed) {
-    while let Some(Waiting { call, answer }) = waiting.recv().await {
+async fn return_unsent(
+    waiting: &mut mpsc::Receiver<QueuedCall>,
+    unsent: fn(SubmitRequest) -> ForwardOutcome,
+) {
+    while let Some(QueuedCall { call, answer }) = waiting.recv().await {
         let _ = answer.send(unsent(call));
     }
 }
 
-/// A call that has no response when this ends has an unknown outcome.
-async fn converse(
+/// Sends calls and receives responses until the stream ends. A call that has no response by then has an unknown outcome.
+async fn exchange(
     messages: &mpsc::Sender<Calls>,
     mut answers: Streaming<Answers>,
-    waiting: &mut mpsc::Receiver<Waiting>,
+    waiting: &mut mpsc::Receiver<QueuedCall>,
 ) {
     let mut callers = Callers::default();
     loop {
         tokio::select! {
             biased;
-            heard = answers.message() => match heard {
-                Ok(Some(heard)) => callers.hear(heard),
+            received = answers.message() => match received {
+                Ok(Some(received)) => callers.deliver(received),
                 Ok(None) => return,
                 Err(status) => {
                     tracing::debug!(code = ?status.code(), message = status.message(), "the connection to the leader was lost");
                     return;
                 }
             },
-            taken = turn(messages, waiting) => {
-                let Some((room, first)) = taken else { return };
-                let taken = gather(first, waiting, |one: &Waiting| one.call.body.len()).await;
-                room.send(callers.message(taken));
+            taken = next_ready(messages, waiting) => {
+                let Some((permit, first)) = taken else { return };
+                let taken = gather(first, waiting, |one: &QueuedCall| one.call.body.len()).await;
+                permit.send(callers.message(taken));
             }
         }
     }
@@ -165,13 +170,13 @@ async fn converse(
 #[derive(Default)]
 struct Callers {
     last: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<Passed>>,
+    waiting: BTreeMap<u64, oneshot::Sender<ForwardOutcome>>,
 }
 
 impl Callers {
-    /// Numbers these calls, except those whose callers have given up, and lists the earlier ones that were cancelled. If no further call follows, the
-    /// leader is not notified: their own deadlines end them.
-    fn message(&mut self, taken: Vec<Waiting>) -> Calls {
+    /// Builds the next message. It numbers the calls whose callers still wait, and lists earlier calls that were cancelled.
+    /// Cancellations are only sent with a new call. Without a new call, the cancelled calls end at their deadlines.
+    fn message(&mut self, taken: Vec<QueuedCall>) -> Calls {
         let mut given_up = Vec::new();
         self.waiting.retain(|number, caller| {
             let is_given_up = caller.is_closed();
@@ -181,7 +186,7 @@ impl Callers {
             !is_given_up
         });
         let mut calls = Vec::with_capacity(taken.len());
-        for Waiting { call, answer } in taken {
+        for QueuedCall { call, answer } in taken {
             if !answer.is_closed() {
                 self.last += 1;
                 self.waiting.insert(self.last, answer);
@@ -194,10 +199,10 @@ impl Callers {
         Calls { calls, given_up }
     }
 
-    fn hear(&mut self, heard: Answers) {
-        for reply in heard.answers {
+    fn deliver(&mut self, received: Answers) {
+        for reply in received.answers {
             if let Some(caller) = self.waiting.remove(&reply.number) {
-                let _ = caller.send(Passed::Answered(reply));
+                let _ = caller.send(ForwardOutcome::Answered(reply));
             }
         }
     }

@@ -15,7 +15,7 @@ use tower::{ServiceExt as _, service_fn};
 
 use super::cluster::{Cluster, body, call};
 use super::forward::wire;
-use crate::gateway::forward::take;
+use crate::gateway::forward::serve_stream;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn callers_at_other_nodes_hear_that_the_leader_has_no_room() {
@@ -39,16 +39,16 @@ async fn callers_at_other_nodes_hear_that_the_leader_has_no_room() {
     assert_eq!(made.status, 200, "{}", body(&made));
 }
 
-/// What a leader says of the calls that are passed on to it, in this order.
+/// The replies that a fake leader gives to forwarded calls, in order.
 type Script = Arc<Mutex<VecDeque<SubmitReply>>>;
 
-/// TCP between nodes, but for calls that are passed on.
+/// Connects nodes over TCP, but answers forwarded calls from `script`.
 fn by_script(script: &Script) -> Connect {
     let script = Arc::clone(script);
     let leader = wire(move |calls| {
         let script = Arc::clone(&script);
         let next = move |_: SubmitRequest| ready(script.lock().pop_front().unwrap_or_default());
-        Ok(take(&Handle::current(), calls, next))
+        Ok(serve_stream(&Handle::current(), calls, next))
     });
     Connect::new(move |peer_address| {
         let (leader, others) = (leader.clone(), Connect::tcp().to(peer_address));

@@ -44,7 +44,7 @@ impl Cluster {
         Self::start_with(Connect::tcp()).await
     }
 
-    /// The same, with other connections between them.
+    /// Starts three nodes that reach each other through `connect`.
     pub(super) async fn start_with(connect: Connect) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let (mut listeners, mut members) = (Vec::new(), Vec::new());
@@ -74,7 +74,7 @@ impl Cluster {
         cluster
     }
 
-    /// The node that all running ones take for the leader.
+    /// Waits until all running nodes agree on a leader, and returns it.
     pub(super) async fn leader(&self) -> u64 {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -108,7 +108,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Ends a node as a death does: nothing is handed over.
+    /// Stops a node as a crash would, without a leadership transfer.
     pub(super) async fn end(&mut self, node: u64) {
         let node = self.nodes.remove(&node).unwrap();
         node.stop.cancel();

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::cluster::{Cluster, TIMEOUT};
 use crate::entropy;
-use crate::gateway::{From, Seen, WatchAsk};
+use crate::gateway::{From, WatchItem, WatchRequest};
 
-fn ask(from: From) -> WatchAsk {
-    WatchAsk {
+fn ask(from: From) -> WatchRequest {
+    WatchRequest {
         from,
         cluster: None,
         kind: None,
@@ -23,15 +23,19 @@ fn ask(from: From) -> WatchAsk {
     }
 }
 
-/// All that a node tells, with its places.
-async fn told(cluster: &Cluster, node: u64, ask: WatchAsk) -> Vec<(Point, Kind, Value)> {
+/// Collects the events that a node streams, with their cursors.
+async fn collect_events(
+    cluster: &Cluster,
+    node: u64,
+    ask: WatchRequest,
+) -> Vec<(Point, Kind, Value)> {
     let seen = cluster.on(node).watch(ask).await.unwrap();
     let events = seen.filter_map(async |seen| match seen {
-        Seen::At(_) | Seen::End(_) => None,
-        Seen::Event { point, kind, body } => {
+        WatchItem::At(_) | WatchItem::End(_) => None,
+        WatchItem::Event { point, kind, body } => {
             Some((point, kind, serde_json::from_slice(&body).unwrap()))
         }
-        Seen::Gap(gap) => panic!("{gap}"),
+        WatchItem::Gap(gap) => panic!("{gap}"),
     });
     events.collect().await
 }
@@ -67,7 +71,7 @@ async fn every_node_streams_the_same_events_from_any_cursor() {
     for number in 1..=4 {
         register(&cluster, number).await;
     }
-    let whole = told(&cluster, 1, ask(From::Kept)).await;
+    let whole = collect_events(&cluster, 1, ask(From::Kept)).await;
     assert_eq!(whole.len(), 4);
     let (_, kind, first) = &whole[0];
     assert_eq!(*kind, Kind::Instance);
@@ -85,36 +89,36 @@ async fn every_node_streams_the_same_events_from_any_cursor() {
             .ends_with('Z')
     );
     for node in 2..=3 {
-        assert_eq!(told(&cluster, node, ask(From::Kept)).await, whole);
+        assert_eq!(collect_events(&cluster, node, ask(From::Kept)).await, whole);
         for (at, (point, _, _)) in whole.iter().enumerate() {
-            let rest = told(&cluster, node, ask(From::Point(*point))).await;
+            let rest = collect_events(&cluster, node, ask(From::Point(*point))).await;
             assert_eq!(rest, whole[at + 1..]);
         }
     }
-    let others = WatchAsk {
+    let others = WatchRequest {
         cluster: Some("other".into()),
         ..ask(From::Kept)
     };
-    assert_eq!(told(&cluster, 1, others).await, []);
-    let tasks = WatchAsk {
+    assert_eq!(collect_events(&cluster, 1, others).await, []);
+    let tasks = WatchRequest {
         kind: Some(Kind::Task),
         ..ask(From::Kept)
     };
-    assert_eq!(told(&cluster, 1, tasks).await, []);
+    assert_eq!(collect_events(&cluster, 1, tasks).await, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_gets_new_events_and_a_cursor_of_another_cluster_is_refused() {
     let cluster = Cluster::start().await;
-    let follow = WatchAsk {
+    let follow = WatchRequest {
         follows: true,
         ..ask(From::Now)
     };
     let mut seen = cluster.on(2).watch(follow).await.unwrap();
-    assert!(matches!(seen.next().await, Some(Seen::At(_))));
+    assert!(matches!(seen.next().await, Some(WatchItem::At(_))));
     register(&cluster, 1).await;
     let next = seen.next().await;
-    assert!(matches!(next, Some(Seen::Event { .. })), "{next:?}");
+    assert!(matches!(next, Some(WatchItem::Event { .. })), "{next:?}");
     let ahead = ask(From::Point(Point::after(1_000_000)));
     let refused = cluster.on(2).watch(ahead).await.err().unwrap();
     assert_eq!(refused.kind(), Refused::InvalidParameter);

@@ -1,4 +1,4 @@
-//! A line to a leader: calls travel together, answers find their callers, and of a call without an answer it is known whether it was sent.
+//! Tests the forwarding stream: calls are batched, responses reach their callers, and a failed call reports whether it was sent.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ use tonic::{Request, Response, Status, Streaming};
 use tower::{ServiceExt, service_fn};
 
 use super::cluster::{self, Cluster};
-use crate::gateway::forward::{Lines, Passed, take};
+use crate::gateway::forward::{ForwardOutcome, LeaderStreams, serve_stream};
 
 type Conversation = BoxStream<'static, Result<Answers, Status>>;
 
-/// A call that came to the leader, and the way back for its answer.
+/// A call that reached the leader, and the channel for its response.
 type Arrived = (SubmitRequest, oneshot::Sender<SubmitReply>);
 
-/// A leader as far as a line can tell. What becomes of the calls of a node is the test's affair.
+/// A fake leader. The test supplies the function that handles its forwarding streams.
 struct Leader<F>(F);
 
 #[tonic::async_trait]
@@ -61,7 +61,7 @@ where
     }
 }
 
-/// The wire to a leader that does this.
+/// A connection to a fake leader that handles streams with `session`.
 pub(super) fn wire<F>(session: F) -> Wire
 where
     F: Fn(Streaming<Calls>) -> Result<Conversation, Status> + Send + Sync + 'static,
@@ -71,7 +71,7 @@ where
     Wire::new(infallible)
 }
 
-/// The wire to a leader whose answers are given by the test.
+/// A connection to a fake leader whose responses the test sends one by one.
 fn by_hand() -> (Wire, mpsc::UnboundedReceiver<Arrived>) {
     let (arrived, arriving) = mpsc::unbounded_channel::<Arrived>();
     let leader = wire(move |calls| {
@@ -81,7 +81,7 @@ fn by_hand() -> (Wire, mpsc::UnboundedReceiver<Arrived>) {
             arrived.send((call, answer)).unwrap();
             answered.await.expect("the test gives an answer")
         };
-        Ok(take(&Handle::current(), calls, execute))
+        Ok(serve_stream(&Handle::current(), calls, execute))
     });
     (leader, arriving)
 }
@@ -93,7 +93,7 @@ fn call(number: usize) -> SubmitRequest {
     }
 }
 
-/// The answer that says what was asked.
+/// A response that echoes the call's body.
 fn echo(call: &SubmitRequest) -> SubmitReply {
     SubmitReply {
         status: 200,
@@ -103,16 +103,16 @@ fn echo(call: &SubmitRequest) -> SubmitReply {
     }
 }
 
-/// All calls of a message, answered by one.
+/// Echoes all calls of a message in one message of responses.
 fn echoes(message: Result<Calls, Status>) -> Result<Answers, Status> {
     message.map(|message| Answers {
         answers: message.calls.iter().map(echo).collect(),
     })
 }
 
-fn answered(passed: Passed) -> Bytes {
+fn answered(passed: ForwardOutcome) -> Bytes {
     match passed {
-        Passed::Answered(reply) => reply.body,
+        ForwardOutcome::Answered(reply) => reply.body,
         other => panic!("no answer: {other:?}"),
     }
 }
@@ -121,9 +121,9 @@ fn answered(passed: Passed) -> Bytes {
 async fn calls_arrive_in_their_order_and_answers_find_their_callers_in_any() {
     const CALLS: usize = 20;
     let (leader, mut arriving) = by_hand();
-    let lines = Lines::new(Handle::current());
-    let line = lines.to(NodeId(1), 1, || leader);
-    let calling = join_all((0..CALLS).map(|number| line.pass_on(call(number))));
+    let streams = LeaderStreams::new(Handle::current());
+    let forwarder = streams.to(NodeId(1), 1, || leader);
+    let calling = join_all((0..CALLS).map(|number| forwarder.forward(call(number))));
     let leading = async {
         let mut arrived = Vec::new();
         for number in 0..CALLS {
@@ -143,7 +143,7 @@ async fn calls_arrive_in_their_order_and_answers_find_their_callers_in_any() {
 
 #[tokio::test]
 async fn many_calls_at_once_travel_in_few_messages_and_all_are_answered() {
-    // More than wait on a line.
+    // More calls than the stream's queue holds.
     const CALLS: usize = 5_000;
     let messages = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&messages);
@@ -154,9 +154,9 @@ async fn many_calls_at_once_travel_in_few_messages_and_all_are_answered() {
         };
         Ok(calls.inspect(count).map(echoes).boxed())
     });
-    let lines = Lines::new(Handle::current());
-    let line = lines.to(NodeId(1), 1, || leader);
-    let calling = join_all((0..CALLS).map(|number| line.pass_on(call(number))));
+    let streams = LeaderStreams::new(Handle::current());
+    let forwarder = streams.to(NodeId(1), 1, || leader);
+    let calling = join_all((0..CALLS).map(|number| forwarder.forward(call(number))));
     for (number, passed) in calling.await.into_iter().enumerate() {
         assert_eq!(answered(passed), call(number).body);
     }
@@ -197,16 +197,16 @@ async fn a_line_that_breaks_loses_what_was_sent_and_the_next_call_has_another() 
         if lines_taken.fetch_add(1, Ordering::SeqCst) > 0 {
             return Ok(calls.map(echoes).boxed());
         }
-        // It hears one message, says nothing, and is gone.
+        // The leader receives one message, and closes the stream without a response.
         let silence = calls.take(1).filter_map(|_| ready(None));
         Ok(silence.boxed())
     });
-    let lines = Lines::new(Handle::current());
-    let line = lines.to(NodeId(1), 1, || leader.clone());
-    let passed = line.pass_on(call(1)).await;
-    assert!(matches!(passed, Passed::Lost), "{passed:?}");
-    let line = lines.to(NodeId(1), 1, || leader.clone());
-    assert_eq!(answered(line.pass_on(call(2)).await), call(2).body);
+    let streams = LeaderStreams::new(Handle::current());
+    let forwarder = streams.to(NodeId(1), 1, || leader.clone());
+    let passed = forwarder.forward(call(1)).await;
+    assert!(matches!(passed, ForwardOutcome::Lost), "{passed:?}");
+    let forwarder = streams.to(NodeId(1), 1, || leader.clone());
+    assert_eq!(answered(forwarder.forward(call(2)).await), call(2).body);
 }
 
 #[tokio::test]
@@ -216,15 +216,15 @@ async fn a_call_to_an_unreachable_leader_counts_as_not_sent() {
             "nobody is there",
         )))
     };
-    let lines = Lines::new(Handle::current());
-    let line = lines.to(NodeId(1), 1, || Wire::new(service_fn(refuse)));
-    let passed = line.pass_on(call(1)).await;
-    assert!(matches!(passed, Passed::Unsent), "{passed:?}");
+    let streams = LeaderStreams::new(Handle::current());
+    let forwarder = streams.to(NodeId(1), 1, || Wire::new(service_fn(refuse)));
+    let passed = forwarder.forward(call(1)).await;
+    assert!(matches!(passed, ForwardOutcome::Unsent), "{passed:?}");
 }
 
-/// Stops to wait for a call when it has come to the leader.
+/// Cancels a call once it has reached the leader.
 async fn given_up(
-    passing: impl Future<Output = Passed>,
+    passing: impl Future<Output = ForwardOutcome>,
     arriving: &mut mpsc::UnboundedReceiver<Arrived>,
 ) -> Arrived {
     tokio::select! {
@@ -236,25 +236,25 @@ async fn given_up(
 #[tokio::test]
 async fn a_response_after_the_deadline_is_dropped() {
     let (leader, mut arriving) = by_hand();
-    let lines = Lines::new(Handle::current());
-    let line = lines.to(NodeId(1), 1, || leader);
-    let (came, late) = given_up(line.pass_on(call(1)), &mut arriving).await;
+    let streams = LeaderStreams::new(Handle::current());
+    let forwarder = streams.to(NodeId(1), 1, || leader);
+    let (came, late) = given_up(forwarder.forward(call(1)), &mut arriving).await;
     late.send(echo(&came)).unwrap();
     let leading = async {
         let (came, answer) = arriving.recv().await.unwrap();
         answer.send(echo(&came)).unwrap();
     };
-    let (passed, ()) = tokio::join!(line.pass_on(call(2)), leading);
+    let (passed, ()) = tokio::join!(forwarder.forward(call(2)), leading);
     assert_eq!(answered(passed), call(2).body);
 }
 
 #[tokio::test]
 async fn what_is_given_up_ends_at_the_leader_when_the_next_call_comes() {
     let (leader, mut arriving) = by_hand();
-    let lines = Lines::new(Handle::current());
-    let line = lines.to(NodeId(1), 1, || leader);
-    let (_, mut nobody_waits) = given_up(line.pass_on(call(1)), &mut arriving).await;
-    let (_, still_waits) = given_up(line.pass_on(call(2)), &mut arriving).await;
+    let streams = LeaderStreams::new(Handle::current());
+    let forwarder = streams.to(NodeId(1), 1, || leader);
+    let (_, mut nobody_waits) = given_up(forwarder.forward(call(1)), &mut arriving).await;
+    let (_, still_waits) = given_up(forwarder.forward(call(2)), &mut arriving).await;
     nobody_waits.closed().await;
     assert!(!still_waits.is_closed());
 }
@@ -262,12 +262,12 @@ async fn what_is_given_up_ends_at_the_leader_when_the_next_call_comes() {
 #[tokio::test]
 async fn a_call_whose_handler_panicked_has_an_unknown_outcome() {
     let (leader, mut arriving) = by_hand();
-    let lines = Lines::new(Handle::current());
-    let line = lines.to(NodeId(1), 1, || leader);
+    let streams = LeaderStreams::new(Handle::current());
+    let forwarder = streams.to(NodeId(1), 1, || leader);
     let leading = async { drop(arriving.recv().await) };
-    let (passed, ()) = tokio::join!(line.pass_on(call(1)), leading);
+    let (passed, ()) = tokio::join!(forwarder.forward(call(1)), leading);
     assert!(
-        matches!(&passed, Passed::Answered(reply) if reply.outcome_unknown),
+        matches!(&passed, ForwardOutcome::Answered(reply) if reply.outcome_unknown),
         "{passed:?}"
     );
 }
@@ -280,18 +280,18 @@ async fn a_leader_that_knows_no_lines_is_asked_once_and_gives_calls_back() {
         counted.fetch_add(1, Ordering::SeqCst);
         Err(Status::unimplemented("a line"))
     });
-    let lines = Lines::new(Handle::current());
+    let streams = LeaderStreams::new(Handle::current());
     for number in 1..=3 {
-        let line = lines.to(NodeId(1), 1, || leader.clone());
-        match line.pass_on(call(number)).await {
-            Passed::ByItself(back) => assert_eq!(back, call(number)),
+        let forwarder = streams.to(NodeId(1), 1, || leader.clone());
+        match forwarder.forward(call(number)).await {
+            ForwardOutcome::NeedsSeparateRpc(back) => assert_eq!(back, call(number)),
             other => panic!("it was sent: {other:?}"),
         }
     }
     assert_eq!(asked.load(Ordering::SeqCst), 1);
 }
 
-/// TCP to nodes whose program is of before there were lines.
+/// Connects over TCP, but makes nodes look like a release without forwarding streams.
 fn to_old_programs(peer_address: &str) -> Wire {
     let wire = Connect::tcp().to(peer_address);
     Wire::new(service_fn(move |call: http::Request<Body>| {

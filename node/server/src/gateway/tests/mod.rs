@@ -125,7 +125,7 @@ async fn a_retried_run_task_keeps_its_placement_failures() {
     let deadline = Instant::now() + cluster::TIMEOUT;
     let registered = node.submit(vec![instance], deadline).await.unwrap();
     assert!(registered.outcomes[0].is_ok(), "{registered:?}");
-    // No client token: the request's own id has to do.
+    // Without a client token, the request id alone must make the retry idempotent.
     let run = json!({
         "taskDefinition": "web", "count": 2, "placementConstraints": [{"type": "distinctInstance"}],
     });
@@ -168,8 +168,8 @@ async fn the_leader_dies_and_no_call_is_lost_nor_carried_out_twice() {
     assert_eq!(revisions, (1..=CALLS as u64).collect::<Vec<_>>());
 }
 
-/// What a connection held back while its leader was cut off arrives when it may lead again (found by `quorate-chaos soak --seed 1000`: a cluster that was not
-/// there when it was to be deleted, and was deleted 26 seconds later).
+/// A call that a connection delayed during a partition can arrive when the same node leads again. `quorate-chaos soak --seed
+/// 1000` shows the effect: a deletion reports that the cluster does not exist, and deletes it 26 seconds later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_was_sent_in_an_earlier_term_is_not_carried_out() {
     let cluster = Cluster::start().await;
@@ -220,7 +220,7 @@ async fn without_a_majority_every_call_is_answered_by_its_deadline() {
             initialized.elapsed()
         );
     }
-    // Once it is clear that nobody can lead, nobody is held up any more, and everybody hears what to do.
+    // Once the node knows that quorum is lost, calls fail fast and the error names the remedy.
     for operation in ["CreateCluster", "DescribeClusters"] {
         let mut call = call(operation, &json!({}));
         call.deadline = Instant::now() + Duration::from_secs(300);

@@ -40,7 +40,7 @@ async fn a_call_can_read_the_past_and_the_author_of_a_change() {
     let mut ask = call("DescribeChanges", &between);
     ask.service = crate::gateway::Service::Quorate;
     let told = body(&cluster.on(node).call(ask).await);
-    // Nodes say what they can do when they come, and may do so in between: those changes are told too.
+    // Nodes record their capabilities when they start, which may happen in between. Those changes are listed too.
     let of_clusters = |one: &&Value| one["resourceArn"].as_str().unwrap().contains(":cluster/");
     let changes: Vec<&Value> = told["changes"]
         .as_array()

@@ -28,9 +28,9 @@ use super::protocol::checked;
 use crate::clock;
 use crate::gateway::{Call, Gateway, Principal, Service};
 
-/// Links repeat the query, so its length multiplies that of a page.
+/// The longest query string. A page's links repeat the query, so a long query multiplies the page's size.
 const QUERY_BYTES_MAX: usize = 2048;
-/// Longer than an election. After it, a page says that the cluster does not answer.
+/// The timeout of a page's reads, which is longer than an election. After it, the page says that the cluster does not answer.
 const READ_TIME: Duration = Duration::from_secs(3);
 
 pub(super) struct Console {
@@ -38,8 +38,8 @@ pub(super) struct Console {
     updates: Updates,
 }
 
-/// Whether the request is the console's, or a browser's for `/`. A signed request never is.
-pub(super) fn is_asked(parts: &Parts) -> bool {
+/// Whether the request is for the console, or is a browser's request for `/`. Signed requests always go to the API instead.
+pub(super) fn handles(parts: &Parts) -> bool {
     let is_signed = parts
         .headers
         .get(AUTHORIZATION)
@@ -63,7 +63,7 @@ fn header<'a>(parts: &'a Parts, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Following a link from elsewhere is allowed: no GET of a signed-in user changes anything.
+/// Whether the request comes from another origin. A link from another site is allowed, because no GET of a signed-in user changes anything.
 fn is_cross_origin(parts: &Parts) -> bool {
     let host = called_host(parts);
     let is_foreign = parts.headers.contains_key(ORIGIN)
@@ -177,7 +177,7 @@ impl Console {
         if form.as_ref().is_some_and(|it| !has_csrf_of(it, &session)) {
             return refusal(
                 StatusCode::FORBIDDEN,
-                "The form is not of this session. Reload its page and try again.",
+                "The form belongs to another session. Reload the page and try again.",
             );
         }
         if path == "sign-out" && form.is_some() {

@@ -1,6 +1,6 @@
 //! Sign-in through an OpenID Connect provider, by the authorization code flow with PKCE. The node is the provider's client.
 //!
-//! `quorate login` takes the same way. Its browser ends at a port on loopback, with a code that only the command can redeem.
+//! `quorate login` uses the same flow. The browser is finally sent to a loopback port, with a code that only the command can redeem.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -28,9 +28,10 @@ use crate::http::api_service::{ApiService, CALL_TIME, called_host, origin};
 use crate::http::principal::anonymous;
 use crate::{clock, entropy, oidc};
 
-/// The provider's id follows, so that one provider's code cannot be taken for another's (RFC 9700, section 4.4).
+/// The prefix of the callback path. The provider's id follows it, so that one provider's code cannot be mistaken for another's
+/// (RFC 9700, section 4.4).
 pub(super) const CALLBACK: &str = "/console/oidc/callback/";
-/// The cookie of an attempt, and what it is sealed as.
+/// The name of a sign-in attempt's cookie. It is also the purpose with which the cookie is sealed.
 const ATTEMPT: &str = "quorate-sign-in";
 const ATTEMPT_S: u64 = 600;
 const HANDOVER: &str = "login code";
@@ -40,7 +41,7 @@ const HANDOVER_MS: u64 = 300_000;
 #[derive(Serialize, Deserialize)]
 struct Attempt {
     provider: String,
-    /// Also the nonce.
+    /// The `state` parameter, which also serves as the nonce.
     state: String,
     verifier: String,
     role: String,
@@ -68,7 +69,7 @@ fn encoded(pairs: &[(&str, &str)]) -> String {
         .finish()
 }
 
-/// The provider accepts only those that were registered with it. A proxy in front may have ended TLS.
+/// The redirect URI. The provider accepts only URIs that are registered with it. A reverse proxy may have terminated TLS.
 fn callback_url(parts: &Parts, provider: &str) -> String {
     let is_tls = origin(parts).is_tls || super::header(parts, "x-forwarded-proto") == "https";
     format!(
@@ -92,14 +93,14 @@ fn leave_to(url: &str, query: &[(&str, &str)]) -> Result<Response, Exception> {
 }
 
 impl Console {
-    /// Those through which people sign in.
+    /// The providers that are configured for sign-in.
     pub(super) fn providers(&self) -> Vec<Record<Provider>> {
         Record::<Provider>::list(&self.gateway.consensus().state(), "")
             .filter(|it| it.data.sign_in.is_some())
             .collect()
     }
 
-    /// An empty name means the only one.
+    /// Finds a sign-in provider. The name may be empty if there is only one provider.
     fn provider(&self, name: &str) -> Result<(SignIn, Record<Provider>), Exception> {
         let all = self.providers();
         let found = all.iter().find(|it| {
@@ -355,7 +356,7 @@ impl Console {
                 it.challenge == challenge(form.get("verifier")) && clock::wall() < it.expires_at
             });
         let session = handover
-            .ok_or_else(|| Exception::client("The code has expired, or is of another sign-in."))?
+            .ok_or_else(|| Exception::client("The code has expired, or belongs to another sign-in. Run `quorate login` again."))?
             .session;
         let (session_token, secret_access_key) = session.seal(keychain);
         let region = self.gateway.executor().arn_scope().region.clone();

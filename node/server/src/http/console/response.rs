@@ -6,9 +6,9 @@ use http::header::{self, HeaderName, HeaderValue};
 use http_body_util::Full;
 use quorate_console::{Asset, ROOT};
 
-use crate::http::outgoing::Outgoing;
+use crate::http::response_body::ResponseBody;
 
-pub(super) type Response = http::Response<Outgoing>;
+pub(super) type Response = http::Response<ResponseBody>;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 const HEADERS: [(HeaderName, &str); 5] = [
@@ -44,7 +44,7 @@ pub(super) fn html(status: StatusCode, html: String) -> Response {
     with_body(status, "text/html; charset=utf-8", html.into())
 }
 
-/// xterm.js writes style elements.
+/// The response for a terminal page. It allows inline styles, because xterm.js creates style elements.
 pub(super) fn terminal(page: String) -> Response {
     let (mut response, policy) = (
         html(StatusCode::OK, page),
@@ -85,7 +85,7 @@ pub(super) fn asset(asset: &Asset) -> Response {
     response
 }
 
-/// A target outside the console becomes its first page.
+/// Redirects to `target`. A target outside the console is replaced by the console's start page.
 pub(super) fn redirect(target: &str) -> Response {
     let location = HeaderValue::from_str(target)
         .ok()

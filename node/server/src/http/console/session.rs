@@ -112,7 +112,7 @@ impl Console {
         self.sign_in_form(Some(problem), key_id, next)
     }
 
-    /// Browsers share cookies between the ports of a host, so each deployment has its own name.
+    /// The session cookie's name. It differs between deployments, because browsers share cookies between the ports of a host.
     fn cookie_name(&self) -> String {
         format!("quorate-{}", self.gateway.keychain().fingerprint())
     }
@@ -127,7 +127,7 @@ impl Console {
         with_cookie(response, parts, (&self.cookie_name(), value), max_age_s)
     }
 
-    /// A token is good only while its access key or its provider is.
+    /// Validates a token, and returns its session. A token is valid only while its access key or its provider is valid.
     fn open(
         &self,
         api: &ApiService,
@@ -203,7 +203,9 @@ impl Console {
     pub(super) async fn enter(&self, api: &ApiService, parts: &Parts, code: &str) -> Response {
         let problem = match self.open(api, parts, Purpose::Link, code) {
             None if self.session(api, parts).is_some() => return redirect(ROOT),
-            None => "The link has expired or was used.".to_owned(),
+            None => {
+                "The link has expired or was used. Run `quorate console` for a new link.".to_owned()
+            }
             Some(link) => match revoke(api, &link).await {
                 Ok(()) => return self.start(api, parts, &link.principal, ROOT),
                 Err(error) => error.message,

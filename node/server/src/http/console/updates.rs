@@ -1,4 +1,4 @@
-//! Live updates. An open page polls with the version that it shows, and is rendered again only if that is old.
+//! Live updates. An open page polls with the state version that it shows, and is rendered again only if that version is outdated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorate_core::State;
 use quorate_raft::Consensus;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// After an update, the next waits this many times as long. All open pages together thus get a quarter of a core.
+/// The pause after an update, as a multiple of the update's duration. All open pages together thus get a quarter of a core.
 const REST: u32 = 3;
 /// An update that takes longer is waiting for other nodes, and does not hold up the next.
 const TURN_MAX: Duration = Duration::from_millis(50);

@@ -31,10 +31,10 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::body::busy;
-use super::outgoing::Outgoing;
+use super::response_body::ResponseBody;
 use crate::monitoring::Monitor;
 
-/// Sessions of one node. As many again may be waiting for their token.
+/// The most sessions on one node. The same number of connections may be waiting to send their token.
 const SESSIONS_MAX: usize = 256;
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 const READ_BUFFER_BYTES: usize = 16 << 10;
@@ -52,7 +52,7 @@ struct Opening {
     terminal: Option<Size>,
 }
 
-/// As both protocols spell a terminal's size.
+/// A terminal's size, in the JSON form of both protocols.
 #[derive(Clone, Copy, Deserialize)]
 struct Size {
     cols: u16,
@@ -74,7 +74,7 @@ pub(super) struct DataChannels {
     sessions: Arc<Semaphore>,
 }
 
-pub(super) fn is_asked(parts: &Parts) -> bool {
+pub(super) fn handles(parts: &Parts) -> bool {
     parts.method == Method::GET && parts.uri.path().starts_with(DATA_CHANNEL_PATH)
 }
 
@@ -108,7 +108,7 @@ impl DataChannels {
     }
 
     /// The response that switches to WebSocket.
-    pub(super) fn upgrade(&self, parts: &mut Parts) -> Result<Response<Outgoing>, Exception> {
+    pub(super) fn upgrade(&self, parts: &mut Parts) -> Result<Response<ResponseBody>, Exception> {
         let (Some(key), Some(upgrade)) = (
             parts.headers.get(SEC_WEBSOCKET_KEY),
             parts.extensions.remove::<OnUpgrade>(),
@@ -140,7 +140,7 @@ impl DataChannels {
                             .map_err(|_| "this node has too many sessions")?,
                     ))
                 });
-            // A client that is refused counts among those that are opening until it is gone.
+            // A refused client keeps its `opening` permit until it disconnects.
             let (allowed, _seat) = match seated {
                 Ok((grant, seat)) => (Ok(grant), (seat, drop(opening)).0),
                 Err(why) => (Err(why), opening),
@@ -158,7 +158,7 @@ impl DataChannels {
                 _ => Box::pin(ssm::serve(socket, &monitor, allowed)).await,
             }
         });
-        let mut response = Response::new(Outgoing::Whole(Full::default()));
+        let mut response = Response::new(ResponseBody::Whole(Full::default()));
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes()))
             .expect("base64 is a header value");
@@ -190,7 +190,7 @@ async fn open(upgrade: OnUpgrade) -> Option<(Socket, Opening)> {
     }
 }
 
-/// `None` if the client is gone or has stopped reading.
+/// Sends a message. Returns `None` if the client has disconnected or stopped reading.
 async fn send(sink: &mut (impl Sink<Message> + Unpin), message: Message) -> Option<()> {
     timeout(STALL_LIMIT, sink.send(message)).await.ok()?.ok()
 }

@@ -22,7 +22,7 @@ use tokio_tungstenite::tungstenite::Message;
 use super::{Size, Socket, linger, send};
 use crate::monitoring::{Monitor, Session};
 
-/// A silent session is pinged this often, so that a client that has vanished is noticed, and the client can tell that the node has not.
+/// How often a silent session is pinged, so that each side notices if the other has disappeared.
 const PING_EVERY: Duration = Duration::from_secs(10);
 
 fn message(kind: u8, data: &[u8]) -> Message {

@@ -21,7 +21,7 @@ use super::{STALL_LIMIT, Size, Socket, linger, send};
 use crate::monitoring::{Monitor, Session};
 use crate::{clock, entropy};
 
-/// Up to the payload's length.
+/// The size of a frame's header, without the field for the payload's length.
 const HEADER_BYTES: usize = 116;
 const TYPE_BYTES: usize = 32;
 const INPUT: &str = "input_stream_data";
@@ -42,7 +42,7 @@ const RESEND_AFTER: Duration = Duration::from_millis(300);
 /// The command starts when the client has said its terminal's size, or after this long.
 const SIZE_WAIT: Duration = Duration::from_secs(2);
 const SIZE_DEFAULT: Size = Size { cols: 80, rows: 24 };
-/// As in ECS.
+/// The idle timeout of a session, as in ECS.
 const IDLE_LIMIT: Duration = Duration::from_secs(20 * 60);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -112,13 +112,13 @@ impl Frame {
     }
 }
 
-/// Methods return `None` when the client is gone, has stalled or breaks the protocol.
+/// One client's data channel. Its methods return `None` when the client has disconnected, has stalled or breaks the protocol.
 struct Channel {
     socket: Socket,
     next_out: u64,
     next_in: u64,
     unacknowledged: BTreeMap<u64, Message>,
-    /// When the oldest of them became the oldest, and when it was last sent.
+    /// Since when the channel has waited for the next acknowledgement.
     waiting_since: Instant,
     resent_at: Instant,
 }
@@ -140,7 +140,7 @@ impl Channel {
         send(&mut self.socket, message).await
     }
 
-    /// Cancel-safe.
+    /// Waits for a message, or until a resend is due. Cancel-safe.
     async fn event(&mut self) -> Event {
         tokio::select! {
             received = self.socket.next() => Event::Received(received.and_then(Result::ok)),
@@ -148,7 +148,7 @@ impl Channel {
         }
     }
 
-    /// Offers the next input, if that is what came, to `accept`. Input that it does not accept is not acknowledged, so the client repeats it.
+    /// Handles one event. The next input frame is offered to `accept`. A frame that it declines is not acknowledged, so the client repeats it.
     async fn handle(&mut self, event: Event, accept: impl FnOnce(&Frame) -> bool) -> Option<()> {
         let frame = match event {
             Event::ResendDue => {
@@ -178,7 +178,7 @@ impl Channel {
         Some(())
     }
 
-    /// Handles events until an input frame is final, or until `deadline`. Says whether one was.
+    /// Handles events until `is_final` accepts an input frame, or until `deadline`. Returns whether the final frame arrived.
     async fn receive_until(
         &mut self,
         deadline: Instant,
@@ -244,7 +244,7 @@ impl Channel {
                                match frame.payload_type {
                                    DATA => input.try_send(Body::Stdin(frame.payload.clone())),
                                    SIZE => serde_json::from_slice::<Size>(&frame.payload).ok().is_none_or(|size| input.try_send(Body::Resize(size.into()))),
-                                   // The only flag of a shell session ends it.
+                                   // In a shell session, the only flag is the request to terminate.
                                    FLAG => {
             end = Some(String::new());
             true }

@@ -31,7 +31,7 @@ pub(crate) struct Decoded {
     pub(crate) input: Bytes,
 }
 
-/// `signed_for` is the service in the request's signature.
+/// Decodes and validates a request. `signed_for` is the service in the request's signature.
 pub(crate) fn decode(signed_for: Service, head: &Parts, body: Bytes) -> Result<Decoded, Exception> {
     let (format, body) = (
         WireFormat::of(signed_for, head),
@@ -156,7 +156,7 @@ pub(crate) fn checked(service: Service, name: &str, body: Bytes) -> Result<Decod
     })
 }
 
-/// The error names the first of `allowed`.
+/// Checks the `Content-Type` header. The error suggests the first entry of `allowed`.
 fn check_media_type(headers: &HeaderMap, allowed: &[&str]) -> Result<(), Exception> {
     let value = single(headers, &CONTENT_TYPE)?.unwrap_or_default();
     if allowed.contains(&value.split(';').next().unwrap_or_default().trim()) {

@@ -1,4 +1,5 @@
-//! Refuses requests for a service that Quorate lacks, or in a protocol that the service does not support, by name and in that protocol.
+//! Rejects requests for a service that Quorate lacks, or in a protocol that the service does not support. The error names the
+//! operation, and is encoded in the caller's protocol.
 
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -8,10 +9,10 @@ use quorate_aws::exception::{Exception, Kind};
 use super::{FORM, PROTOCOL, TARGET, WireFormat, claimed_service};
 use crate::gateway::Service;
 
-/// Services whose bodies are XML though no form asks for it.
+/// Services that use REST with XML bodies. Unlike AWS Query, no form in the request reveals that they expect XML.
 const OF_XML: [&str; 3] = ["s3", "s3express", "cloudfront"];
 
-/// The protocol of a request that no service of ours is asked by.
+/// Guesses the wire format of a request that none of Quorate's services handles.
 pub(super) fn wire_format(parts: &Parts, service: Option<&str>) -> WireFormat {
     let header = |name| {
         parts
@@ -39,7 +40,7 @@ pub(super) fn is_cbor(parts: &Parts) -> bool {
     protocol.is_some_and(|protocol| protocol == "rpc-v2-cbor")
 }
 
-/// The service in the scope of a request, if that is none of ours or is spoken to in a protocol that it does not know.
+/// The service in the request's signature, if Quorate lacks that service or does not support the request's protocol for it.
 pub(in super::super) fn service(parts: &Parts) -> Option<&str> {
     let speaks = |service: Service| {
         !is_cbor(parts) || matches!(service.protocol(), Protocol::QueryCompatible { .. })
@@ -48,12 +49,12 @@ pub(in super::super) fn service(parts: &Parts) -> Option<&str> {
     claimed_service(&parts.headers).filter(is_foreign)
 }
 
-/// The requested service is not available here.
+/// The error for an unsupported service or protocol.
 pub(in super::super) fn refusal(service: &str, parts: &Parts, body: &[u8]) -> Exception {
     let operation = operation(parts, body);
     if Service::named(service).is_some() {
         let message = format!(
-            "{service}: {operation} is not known in CBOR here. Quorate takes ECS's calls as AWS JSON 1.1: POST / with X-Amz-Target."
+            "{service}: {operation} is not supported in CBOR. Quorate accepts ECS calls as AWS JSON 1.1: POST / with X-Amz-Target."
         );
         return Exception::new(Kind::UnknownOperation, message);
     }

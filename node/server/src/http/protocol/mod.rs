@@ -17,7 +17,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::model::Model;
 
 pub(super) use self::decode::{checked, decode};
-use super::outgoing::Outgoing;
+use super::response_body::ResponseBody;
 use crate::gateway::{Answer, Service};
 
 /// Bytes of all header names and values. A signed call has about 1 KiB.
@@ -28,8 +28,8 @@ const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 const PROTOCOL: HeaderName = HeaderName::from_static("smithy-protocol");
 const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 
-/// The place in the log of the state that an answer shows. `X-Quorate-At` takes it, to look at the same state again; of two answers the one with the
-/// lower index is the older.
+/// The response header with the log index of the state that the response shows. Passing it as `X-Quorate-At` reads the same state
+/// again. A lower index means an older state.
 const INDEX: HeaderName = HeaderName::from_static("x-quorate-index");
 
 /// A longer key id is not logged: it may be a secret in the wrong place.
@@ -44,11 +44,11 @@ const JSON_PREFIX: &str = "QuorateJson";
 pub(super) enum WireFormat {
     /// `X-Amz-Target` names the operation, bodies are JSON.
     Json,
-    /// The same in version 1.0, for a service that also supports AWS Query.
+    /// AWS JSON 1.0, for a service that also supports AWS Query.
     Json10,
     /// `Action=` in a form names the operation, answers are XML.
     Query,
-    /// The same with EC2's names for what is around an answer.
+    /// EC2's variant of AWS Query, which has another response envelope.
     Ec2,
     /// Method and path name the operation, bodies are JSON.
     RestJson,
@@ -127,7 +127,8 @@ impl WireFormat {
         }
     }
 
-    /// The best guess before a signature is verified, for refusals: the scope that the request claims, else its form.
+    /// Guesses the format for errors that occur before the signature is verified. It uses the service that the request claims, or
+    /// else the request's headers.
     pub(super) fn guess(parts: &Parts, service: Option<&str>) -> Self {
         match service.and_then(Service::named) {
             Some(service) if !foreign::is_cbor(parts) => Self::of(service, parts),
@@ -143,7 +144,7 @@ impl WireFormat {
         answer: Answer,
         request_id: &str,
         now: Timestamp,
-    ) -> Response<Outgoing> {
+    ) -> Response<ResponseBody> {
         let index = answer.index;
         let has_query_error =
             answer.status != 200 && matches!(self, Self::Json10 | Self::Cbor) && model.is_some();
@@ -162,7 +163,7 @@ impl WireFormat {
         let date = DateTimePrinter::new()
             .timestamp_to_rfc9110_string(&now)
             .expect("a wall clock reads years 0 to 9999");
-        let mut response = Response::new(Outgoing::Whole(Full::new(body)));
+        let mut response = Response::new(ResponseBody::Whole(Full::new(body)));
         *response.status_mut() =
             StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         *response.headers_mut() = headers;
@@ -239,7 +240,7 @@ impl WireFormat {
 }
 
 /// Tells an agent or a node that it has connected to the API port. `None` for a request that is not gRPC.
-pub(super) fn wrong_port(head: &Parts) -> Option<Response<Outgoing>> {
+pub(super) fn wrong_port(head: &Parts) -> Option<Response<ResponseBody>> {
     let is_grpc = head
         .headers
         .get(CONTENT_TYPE)?
@@ -249,11 +250,11 @@ pub(super) fn wrong_port(head: &Parts) -> Option<Response<Outgoing>> {
     is_grpc.then(|| {
         tonic::Status::unavailable(message)
             .into_http::<()>()
-            .map(|()| Outgoing::Whole(Full::default()))
+            .map(|()| ResponseBody::Whole(Full::default()))
     })
 }
 
-/// The header by which an answer is found again in the log.
+/// Adds the request id header, with which a response can be found in the node's log.
 pub(super) fn put_request_id(headers: &mut HeaderMap, request_id: &str) {
     let value = HeaderValue::from_str(request_id).expect("a UUID is a header value");
     headers.insert(REQUEST_ID, value);
@@ -283,7 +284,7 @@ pub(super) fn claimed_service(headers: &HeaderMap) -> Option<&str> {
 /// The key id, the date, the region and the service.
 fn claimed_scope(headers: &HeaderMap) -> Option<impl Iterator<Item = &str>> {
     let authorization = headers.get(AUTHORIZATION)?.to_str().ok()?;
-    // Nearly all begin so, and a search costs many times as much.
+    // Fast path: nearly all headers have this prefix, and a search is much slower.
     let scope = authorization.strip_prefix("AWS4-HMAC-SHA256 Credential=");
     let scope = scope.or_else(|| Some(authorization.split_once("Credential=")?.1))?;
     Some(scope.split(',').next()?.split('/'))

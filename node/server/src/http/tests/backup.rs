@@ -1,4 +1,4 @@
-//! A backup over real sockets: signed for, sent to its end, and refused like any call.
+//! Tests `GET /backup` over real sockets. A signed request gets the whole backup, and other requests are refused like any call.
 
 use futures::FutureExt as _;
 use tokio::sync::mpsc;
@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::gateway::Saving;
 
-/// Two pieces, and then nothing.
+/// A fake backup of two pieces.
 pub(super) async fn save() -> Result<Saving, Exception> {
     let (send, pieces) = mpsc::channel(1);
     let writing = async move {

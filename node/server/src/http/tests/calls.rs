@@ -1,4 +1,4 @@
-//! A valid request reaches the handler, and its response the caller.
+//! Tests that a valid request reaches the handler, and that the response reaches the caller.
 
 use super::*;
 
@@ -288,7 +288,7 @@ async fn other_services_refuse_in_their_own_protocol_by_name() {
         reply.body
     );
 
-    // Also one of ours, in what it does not speak.
+    // A supported service is also refused in a protocol that it does not support.
     for (service, target, said) in [
         (
             "gamelift",
@@ -298,7 +298,7 @@ async fn other_services_refuse_in_their_own_protocol_by_name() {
         (
             "ecs",
             "AmazonEC2ContainerServiceV20141113/operation/ListClusters",
-            "ecs: ListClusters is not known in CBOR",
+            "ecs: ListClusters is not supported in CBOR",
         ),
     ] {
         let cbor = Request::post(format!("/service/{target}"))

@@ -6,10 +6,10 @@ use quorate_core::events::{Kind, Point};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::*;
-use crate::gateway::{From, Seen, WatchAsk};
+use crate::gateway::{From, WatchItem, WatchRequest};
 
-/// Tells one event and goes on without a word, or ends if it is not to follow. No point is kept but 5.1.
-pub(super) async fn watch(ask: WatchAsk) -> Result<BoxStream<'static, Seen>, Exception> {
+/// A fake event source. It sends one event, and then stays silent, or ends if the request does not follow. Only the cursor 5.1 is valid.
+pub(super) async fn watch(ask: WatchRequest) -> Result<BoxStream<'static, WatchItem>, Exception> {
     let point = Point { index: 5, place: 1 };
     if ask.from != From::Now && ask.from != From::Point(point) {
         let gone = quorate_aws::exception::Kind::EventsGone;
@@ -17,8 +17,8 @@ pub(super) async fn watch(ask: WatchAsk) -> Result<BoxStream<'static, Seen>, Exc
     }
     let (kind, text) = (ask.kind.unwrap_or(Kind::Task), ask.cluster);
     let body = Bytes::from(text.unwrap_or_else(|| "{}".into()));
-    let told = stream::iter([Seen::At(point), Seen::Event { point, kind, body }]);
-    let gap = Seen::Gap(Exception::server("the rest is gone"));
+    let told = stream::iter([WatchItem::At(point), WatchItem::Event { point, kind, body }]);
+    let gap = WatchItem::Gap(Exception::server("the rest is gone"));
     Ok(if ask.follows {
         told.chain(stream::pending()).boxed()
     } else {
@@ -31,7 +31,7 @@ fn get(path: &str) -> Request<Vec<u8>> {
     signed(request.body(Vec::new()).unwrap())
 }
 
-/// The lines of a stream, without its head and without the lines of its chunks.
+/// The lines of a stream, without the HTTP headers and the chunk framing.
 async fn lines(server: &Server, request: &Request<Vec<u8>>, count: usize) -> Vec<String> {
     let mut stream = server.connect().await;
     stream.write_all(&wire(request)).await.unwrap();
@@ -94,7 +94,7 @@ async fn a_stream_outlives_idle_connections_and_ends_with_the_listener() {
     let timeouts = Timeouts {
         head: Duration::from_millis(50),
         idle: Duration::from_millis(50),
-        look: Duration::from_millis(10),
+        check_every: Duration::from_millis(10),
     };
     let server = Server::start_with(timeouts, CALL_TIME).await;
     let mut stream = server.connect().await;
@@ -114,10 +114,10 @@ async fn a_stream_outlives_idle_connections_and_ends_with_the_listener() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_reader_is_dropped() {
     let point = Point { index: 5, place: 1 };
-    let endless = stream::repeat_with(move || Seen::At(point)).boxed();
+    let endless = stream::repeat_with(move || WatchItem::At(point)).boxed();
     let (stream, mut frames) = tokio::sync::mpsc::channel(2);
     crate::http::events::send_all(endless, stream).await;
-    // What waits for it is all that there ever was.
+    // Only the buffered frames were ever produced.
     let mut waiting = 0;
     while frames.recv().await.is_some() {
         waiting += 1;

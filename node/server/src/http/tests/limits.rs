@@ -1,4 +1,4 @@
-//! Large, slow and idle clients.
+//! Tests the listener's limits on large requests, slow clients and idle connections.
 
 use tokio::time::Instant;
 
@@ -43,18 +43,18 @@ async fn headers_over_their_limit_are_refused() {
     );
 }
 
-/// Short times, with the one that is not meant far away.
+/// Makes the timeout under test short, and the other timeout long.
 const HEAD: Timeouts = Timeouts {
     head: Duration::from_millis(200),
     idle: Duration::from_secs(60),
-    look: Duration::from_millis(20),
+    check_every: Duration::from_millis(20),
 };
 const IDLE: Timeouts = Timeouts {
     head: Duration::from_millis(100),
     idle: Duration::from_secs(1),
-    look: Duration::from_millis(20),
+    check_every: Duration::from_millis(20),
 };
-/// Far more than a loaded machine needs, far less than the time that is not meant.
+/// Much longer than a busy machine needs, and much shorter than the timeout that is not under test.
 const SOON: Duration = Duration::from_secs(20);
 
 /// How long the server keeps the connection.

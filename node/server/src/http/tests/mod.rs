@@ -1,4 +1,5 @@
-//! The API listener over real sockets: every request gets a well-formed answer, and no client can hold one back.
+//! Fixtures for testing the API listener over real sockets. Every request must get a well-formed response, and no client may
+//! block the listener.
 
 #![allow(clippy::unwrap_used)]
 
@@ -37,7 +38,7 @@ struct Server {
 }
 
 impl Server {
-    /// What the handler does follows from the cluster that the input names.
+    /// Starts the listener. The cluster name in a request selects the fake handler's behaviour.
     async fn start() -> Self {
         Self::start_with(Timeouts::default(), CALL_TIME).await
     }
@@ -109,7 +110,7 @@ async fn handle(call: Call) -> Answer {
     }
 }
 
-/// Signed now, as it should be.
+/// Signs the request correctly, with the current time.
 fn signed(request: Request<Vec<u8>>) -> Request<Vec<u8>> {
     signer().sign(request)
 }
@@ -182,7 +183,7 @@ impl Reply {
         serde_json::from_str(&self.body).unwrap()
     }
 
-    /// The exception's name, after checking that the answer is as every answer must be.
+    /// Asserts that the response is well-formed, and returns its exception's name.
     fn exception(&self) -> String {
         self.assert_well_formed("application/x-amz-json-1.1");
         assert!(

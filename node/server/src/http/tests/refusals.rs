@@ -1,4 +1,4 @@
-//! Bad input of every kind gets its exact exception, with the headers of every answer, and reaches no handler.
+//! Tests that each kind of bad input gets the right exception with the standard headers, and never reaches the handler.
 
 use super::*;
 

@@ -17,7 +17,7 @@ pub(crate) fn search(
     node: NodeId,
     query: &AuditQuery,
 ) -> io::Result<Vec<String>> {
-    // Most lines need not be parsed.
+    // A substring test rules out most lines without parsing them.
     let filters = [&query.principal, &query.resource, &query.decision];
     let quoted = filters.map(|filter| Value::from(filter.as_str()).to_string());
     let may_match = |line: &&str| {

@@ -1,4 +1,5 @@
-//! How many calls were answered, and how long that took. Finding a metric by its labels costs many times what recording to it does, so each is found once.
+//! Counts and times API calls. The metric handles are cached, because looking a metric up by its labels costs much more than
+//! recording a value.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -6,28 +7,28 @@ use std::time::Duration;
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::RwLock;
 
-/// The metrics of calls, by operation and HTTP status. Each begins with the first call that it is about: nothing is shown of what was never called.
+/// The metrics of calls, by operation and HTTP status. A metric is created by its first call, so unused operations are not exported.
 #[derive(Default)]
-pub(super) struct Tally(RwLock<HashMap<(&'static str, u16), Figures>>);
+pub(super) struct CallMetrics(RwLock<HashMap<(&'static str, u16), Handles>>);
 
-struct Figures {
+struct Handles {
     answers: Counter,
     duration: Histogram,
 }
 
-impl Tally {
-    /// Counts an answer. Operations are those of the table, so that there are not many.
+impl CallMetrics {
+    /// Records one response. `operation` must come from the table of operations, which bounds the number of labels.
     pub(super) fn count(&self, operation: &'static str, status: u16, elapsed: Duration) {
-        if let Some(figures) = self.0.read().get(&(operation, status)) {
-            return figures.record(elapsed);
+        if let Some(handles) = self.0.read().get(&(operation, status)) {
+            return handles.record(elapsed);
         }
-        let figures = Figures::of(operation, status);
-        figures.record(elapsed);
-        self.0.write().insert((operation, status), figures);
+        let handles = Handles::of(operation, status);
+        handles.record(elapsed);
+        self.0.write().insert((operation, status), handles);
     }
 }
 
-impl Figures {
+impl Handles {
     fn of(operation: &'static str, status: u16) -> Self {
         Self {
             answers: counter!("quorate_api_requests_total", "op" => operation, "code" => status.to_string()),
@@ -51,9 +52,9 @@ mod tests {
     fn answers_are_counted_by_operation_and_status() {
         let recorder = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
-            let tally = Tally::default();
+            let call_metrics = CallMetrics::default();
             for status in [200, 400, 200] {
-                tally.count("RunTask", status, Duration::from_millis(3));
+                call_metrics.count("RunTask", status, Duration::from_millis(3));
             }
         });
         let text = recorder.handle().render();

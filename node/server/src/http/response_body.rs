@@ -12,24 +12,24 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::Busy;
 
-/// What leaves.
-pub(super) enum Outgoing {
-    /// All at once.
+/// The body of an HTTP response.
+pub(super) enum ResponseBody {
+    /// A body that is already in memory.
     Whole(Full<Bytes>),
-    /// As it comes.
+    /// A body that is sent as it is produced.
     Stream(Streaming),
 }
 
-/// A stream that a task of its own tells; the task ends with it.
+/// A streamed body, which its own task produces. Dropping the body aborts the task.
 pub(super) struct Streaming {
     pub(super) frames: mpsc::Receiver<Bytes>,
-    /// Takes what keeps the connection from being idle, until the task ends.
+    /// Passes the connection's [`Busy`] guard to the task, so that the connection does not count as idle while the task runs.
     pub(super) keep: Option<oneshot::Sender<Busy>>,
     pub(super) _task: AbortOnDropHandle<()>,
 }
 
-impl Outgoing {
-    /// The call is answered, but its connection stays busy while the response streams.
+impl ResponseBody {
+    /// Keeps the connection marked as busy while the response streams.
     pub(super) fn hold(&mut self, busy: Busy) {
         if let Self::Stream(Streaming { keep, .. }) = self
             && let Some(keep) = keep.take()
@@ -40,13 +40,13 @@ impl Outgoing {
     }
 }
 
-impl From<Full<Bytes>> for Outgoing {
+impl From<Full<Bytes>> for ResponseBody {
     fn from(whole: Full<Bytes>) -> Self {
         Self::Whole(whole)
     }
 }
 
-impl Body for Outgoing {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 
