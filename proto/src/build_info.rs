@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 /// The commit's time and hash, such as `20261230160000.1a2b3c4d`. The time orders the builds of one release.
 pub static COMMIT: OnceLock<&str> = OnceLock::new();
 
-/// Empty if the build does not know it.
+/// The value of [`COMMIT`], or an empty string if the build did not set it.
 pub fn commit() -> &'static str {
     COMMIT.get().copied().unwrap_or_default()
 }
@@ -15,7 +15,7 @@ pub fn version() -> String {
     with_commit(env!("CARGO_PKG_VERSION"), commit())
 }
 
-/// The commit is SemVer's build metadata.
+/// Appends `commit` to `release` as SemVer build metadata.
 pub fn with_commit(release: &str, commit: &str) -> String {
     if commit.is_empty() {
         release.to_owned()

@@ -11,17 +11,17 @@ pub mod build_info;
 mod cidr;
 mod repeat;
 
-/// Agent and control plane.
+/// The protocol between agents and the control plane.
 pub mod agent {
     include!("generated/quorate.agent.v1.rs");
 }
 
-/// Blobs and images.
+/// The transfer of blobs and images.
 pub mod blobs {
     include!("generated/quorate.blobs.v1.rs");
 }
 
-/// A machine that joins, and a node.
+/// The protocol between a joining machine and a node.
 pub mod machine {
     include!("generated/quorate.machine.v1.rs");
 }
@@ -31,10 +31,10 @@ pub mod monitoring {
     include!("generated/quorate.monitoring.v1.rs");
 }
 
-/// Node and node.
+/// The protocol between control plane nodes, including Raft.
 pub mod peer {
     include!("generated/quorate.peer.v1.rs");
 }
 
-/// Follows the instance's id in the refusal that the agent of a deregistered instance gets. Agents match on it, so it cannot change.
+/// The text that follows the instance id in the error sent to a deregistered instance's agent. Agents match on it, so it must not change.
 pub const REMOVED_FROM_CLUSTER: &str = "was removed from the cluster";

@@ -1,7 +1,7 @@
 //! Blobs in an S3-compatible bucket.
 //!
-//! An object is named `CLUSTER/DIGEST.RANDOM`. No name is used twice, so a deletion cannot hit a new push of the same content. A cluster deletes
-//! only under its own id, so one that was restored from a backup cannot harm the original.
+//! An object is named `CLUSTER/DIGEST.RANDOM`. No name is used twice, so a deletion cannot affect a new push of the same content.
+//! A cluster deletes only objects under its own id, so a restored cluster cannot harm the original.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -28,20 +28,20 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Blob, BlobError, BlobStore, Content, Digest, STALL, records};
 
-/// S3 takes 10,000 parts, so this allows 78 GiB.
+/// The part size of multipart uploads. S3 allows 10,000 parts, so a blob can have up to 78 GiB.
 const PART_BYTES: usize = 8 << 20;
-/// Uploads to the bucket at once. Each holds up to three parts.
+/// The maximum number of concurrent uploads to the bucket. Each buffers up to three parts.
 const SENDING_MAX: usize = 4;
-/// Between two listings, and the longest that one may take.
+/// The interval between listings of the bucket, and the timeout of each listing.
 const CHECK_EVERY: Duration = Duration::from_mins(30);
 
-/// Where a bucket is.
+/// A bucket's location and credentials.
 pub struct BucketSettings<'a> {
     /// `https://HOST/BUCKET`, with an optional prefix after it.
     pub url: &'a str,
-    /// For signatures.
+    /// The region used to sign requests.
     pub region: &'a str,
-    /// The id and the secret.
+    /// The access key id and the secret access key.
     pub access_key: (&'a str, &'a str),
 }
 
@@ -52,7 +52,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Sends no request.
+    /// Creates a client, without contacting the bucket.
     pub fn new(settings: &BucketSettings<'_>) -> Result<Self, String> {
         let (endpoint, name, prefix) = quorate_resources::blobs::split_bucket_url(settings.url)
             .ok_or("must be https://HOST/BUCKET or https://HOST/BUCKET/PREFIX")?;
@@ -86,7 +86,7 @@ impl Bucket {
         })
     }
 
-    /// The sizes of the object with this name, or of those below it.
+    /// Returns object sizes by name: of all objects under `path` if `is_directory` is set, and otherwise of the object at `path`.
     pub async fn sizes(
         &self,
         path: &str,
@@ -116,7 +116,7 @@ impl Bucket {
             .collect())
     }
 
-    /// The range may lie beyond the object's end.
+    /// Reads a range of an object. The range may extend beyond the object's end.
     pub async fn get(&self, object: &str, range: Range<u64>) -> Result<Bytes, BlobError> {
         let path = object.into();
         match self.objects.get_range(&path, range.clone()).await {
@@ -130,7 +130,7 @@ impl Bucket {
         }
     }
 
-    /// In one request.
+    /// Writes an object in a single request.
     pub async fn put(&self, object: &str, data: Bytes) -> Result<(), BlobError> {
         Ok(self
             .objects
@@ -139,7 +139,7 @@ impl Bucket {
             .map(drop)?)
     }
 
-    /// The object may be absent. Returns false if the key may not delete it.
+    /// Deletes an object, if it exists. Returns false if the access key lacks permission.
     pub async fn remove(&self, object: &str) -> Result<bool, BlobError> {
         match self.objects.delete(&object.into()).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(true),
@@ -148,7 +148,7 @@ impl Bucket {
         }
     }
 
-    /// An empty range only checks that the object exists with this size.
+    /// Streams a range of an object. An empty range only checks that the object exists with this size.
     pub(crate) async fn read(
         &self,
         object: &str,
@@ -216,8 +216,8 @@ impl From<object_store::Error> for BlobError {
                 "the bucket answered {status:.4}{code} ({:.200})",
                 element("Message").unwrap_or("no details")
             ),
-            (None, Some(cause)) => format!("the bucket: {whole}: {cause}"),
-            (None, None) => format!("the bucket: {whole}"),
+            (None, Some(cause)) => format!("a request to the bucket failed: {whole}: {cause}"),
+            (None, None) => format!("a request to the bucket failed: {whole}"),
         };
         match error {
             object_store::Error::NotFound { .. } => Self::NotFound(text),
@@ -227,7 +227,8 @@ impl From<object_store::Error> for BlobError {
 }
 
 impl BlobStore {
-    /// Nodes that found a cluster again with the same settings get the same id, but have other stores.
+    /// This cluster's folder in the bucket. The name includes the state's origin, because a cluster that is founded again with
+    /// the same settings has the same id but different stores.
     pub(crate) fn own_folder(&self) -> String {
         format!(
             "{}-{}",
@@ -316,7 +317,7 @@ impl BlobStore {
                 .filter(|it| names.contains(it))
                 .or(names.first().copied());
             found.inspect(|name| _ = objects.remove(*name));
-            // It may be this node's settings that are wrong.
+            // Ask the other nodes before marking the object missing, because this node's bucket settings may be wrong.
             if found.is_some()
                 || matches!(
                     self.read(&digest, listed.size, 0..0).await,
@@ -346,7 +347,7 @@ impl BlobStore {
     }
 }
 
-/// In place of the library's own HTTP client, which would be a second one in the binary.
+/// Replaces `object_store`'s default HTTP client, so that the binary contains only one HTTP client.
 #[derive(Clone, Debug)]
 struct Transport(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
 

@@ -1,4 +1,5 @@
-//! A directory of files named by digest: a node's, or a backup's. A file gets its name only once it is verified and fsynced. Every call blocks.
+//! A directory of blob files named by digest, on a node or in a backup. A file gets its final name only after it is verified and
+//! fsynced. All functions here block.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,11 +13,11 @@ use sha2::{Digest as _, Sha256, Sha512};
 use crate::{BlobError, CHUNK_BYTES, Digest};
 
 const UNFINISHED: &str = "unfinished-";
-/// Holds the files whose content differs from their digest. Only an operator deletes them.
+/// The subdirectory for files whose content does not match their digest. Only an operator deletes them.
 const DAMAGED: &str = "damaged";
-/// An empty directory with this prefix names the cluster that may delete files which its state does not know.
+/// The prefix of an empty marker directory that names the owning cluster. Only the owner may delete files that it has no record of.
 const OWNER: &str = "owner-";
-/// On a shared disk, Raft's fsync can wait for this many of a blob's bytes.
+/// A blob is fsynced after this many bytes. On a shared disk, this bounds the data that Raft's fsync may have to wait for.
 const SYNC_EVERY_BYTES: u64 = 32 << 20;
 
 /// The digest of some bytes.
@@ -25,7 +26,7 @@ pub fn sha256(bytes: &[u8]) -> Digest {
     Digest::from_hash(&Sha256::digest(bytes))
 }
 
-/// It is created when it is first written to.
+/// A blob directory. It is created on the first write.
 #[derive(Clone)]
 pub struct Directory {
     files: Arc<dyn Files>,
@@ -35,7 +36,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// One that may fill its disk.
+    /// A directory without a free-space reserve.
     pub fn new(files: Arc<dyn Files>, path: PathBuf) -> Self {
         Self {
             files,
@@ -45,7 +46,7 @@ impl Directory {
         }
     }
 
-    /// One that leaves this much of its disk free.
+    /// Rejects writes that would leave less than `reserve_bytes` free on the disk.
     #[must_use]
     pub fn with_reserve(
         self,
@@ -63,7 +64,7 @@ impl Directory {
         self.path.join(digest.file_name())
     }
 
-    /// Whether it has a file of that name and size.
+    /// Whether the directory has a file with this digest and size.
     #[must_use]
     pub fn has(&self, digest: &Digest, size: u64) -> bool {
         self.files
@@ -94,7 +95,7 @@ impl Directory {
         self.files.remove_file(&self.path_of(digest))
     }
 
-    /// The directory of the files that were set aside.
+    /// The subdirectory of damaged files.
     pub(crate) fn damaged(&self) -> Self {
         Self {
             path: self.path.join(DAMAGED),
@@ -102,7 +103,7 @@ impl Directory {
         }
     }
 
-    /// Keeps a damaged file, because it may be the only copy and most of it is readable.
+    /// Moves a damaged file aside instead of deleting it, because it may be the only copy and most of it is readable.
     pub(crate) fn set_aside(&self, digest: &Digest) -> io::Result<()> {
         self.files.metadata(&self.path_of(digest))?;
         let damaged = self.damaged();
@@ -112,7 +113,8 @@ impl Directory {
         damaged.sync()
     }
 
-    /// Whether `cluster` owns the directory. It becomes the owner if `may_claim` agrees, given whether another cluster is the owner.
+    /// Returns whether `cluster` owns the directory, after claiming it if `may_claim` allows. The argument of `may_claim` is
+    /// whether another cluster is the owner.
     pub(crate) fn claim(
         &self,
         cluster: &str,
@@ -135,7 +137,7 @@ impl Directory {
         Ok(true)
     }
 
-    /// Whether the file exists, and has the content that its name says.
+    /// Whether the file exists and its content matches `digest`.
     pub(crate) fn is_intact(&self, digest: &Digest) -> io::Result<bool> {
         match self.open(digest) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -143,14 +145,14 @@ impl Directory {
         }
     }
 
-    /// Makes the names of its files durable, and its own.
+    /// Fsyncs the directory and its parent.
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.files.sync_dir(&self.path)?;
         let parent = self.path.parent().filter(|it| !it.as_os_str().is_empty());
         self.files.sync_dir(parent.unwrap_or(Path::new(".")))
     }
 
-    /// Removes what writers of an earlier process have left.
+    /// Removes the temporary files left by an earlier process.
     pub fn remove_unfinished(&self) {
         let names = self.files.list(&self.path).unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with(UNFINISHED)) {

@@ -1,16 +1,16 @@
-//! The store's errors. They keep their kind between nodes.
+//! The blob store's errors, and their mapping to gRPC status codes, which preserves the kind of error between nodes.
 
 use std::io;
 
 use tonic::{Code, Status};
 
-/// Each has a text for the user.
+/// A failed blob operation. The messages are meant for users.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
     /// There is no such blob or upload.
     #[error("{0}")]
     NotFound(String),
-    /// The bytes have another digest.
+    /// The content does not match the expected digest.
     #[error("{0}")]
     WrongDigest(String),
     /// A piece does not start where the upload ends.

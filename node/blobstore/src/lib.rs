@@ -5,8 +5,10 @@
 //! maintenance: fetch what is recorded and absent, correct the holders, remove what is not recorded, rehash
 //! ```
 //!
-//! A file exists before its record does. So a node keeps a file for [`Timing::hold`] after it has confirmed having it, and a writer uses a
-//! confirmation only within [`Timing::round`].
+//! A file is written before its record is committed, and must not be collected in between. So a node keeps a file for
+//! [`Timing::hold`] after confirming that it has the file, and an uploader relies on a confirmation only for [`Timing::round`].
+//!
+//! A blob's **holders** are the nodes that have its file. Start reading at `uploads.rs` for writes, then `read.rs` and `maintenance.rs`.
 
 mod bucket;
 mod directory;
@@ -43,22 +45,22 @@ pub use self::uploads::Upload;
 const CHUNK_BYTES: usize = 512 << 10;
 /// A transfer that makes no progress for this long has failed.
 const STALL: Duration = Duration::from_secs(60);
-/// Uploads that receive bytes at once. Each buffers two chunks.
+/// The maximum number of uploads that receive data concurrently. Each buffers two chunks.
 const RECEIVING_MAX: usize = 128;
 
 /// The bytes of a blob.
 pub type Content = BoxStream<'static, Result<Bytes, BlobError>>;
 
-/// The simulation shortens these.
+/// The store's intervals and timeouts. The simulation shortens them.
 #[derive(Clone, Copy)]
 pub struct Timing {
-    /// Between two comparisons of records and files.
+    /// The interval between comparisons of records and files.
     pub pass: Duration,
     /// How long a writer collects confirmations before it asks again.
     pub round: Duration,
-    /// Longer than a round and a commit together. An upload that is idle this long is dropped.
+    /// How long a new file is kept without a record, and how long an idle upload is kept. It must exceed one round plus one commit.
     pub hold: Duration,
-    /// How long a file or an object is kept whose record this node has never seen, as after the restore of an older backup.
+    /// How long to keep a file or object whose record this node has never seen, as happens after restoring an older backup.
     pub unknown_kept: Duration,
 }
 
@@ -75,13 +77,13 @@ impl Default for Timing {
 
 /// The settings of one node's store.
 pub struct Settings {
-    /// With a bucket, it holds only uploads.
+    /// The local blob directory. With a bucket, it holds only uploads.
     pub directory: Directory,
-    /// Replaces the copies on nodes.
+    /// If set, blobs are stored in this bucket instead of on the nodes.
     pub bucket: Option<Bucket>,
-    /// Reaches other nodes.
+    /// Opens connections to other nodes.
     pub connect: Connect,
-    /// See [`Timing`].
+    /// The intervals and timeouts.
     pub timing: Timing,
 }
 
@@ -91,21 +93,21 @@ pub struct BlobStore {
     settings: Settings,
     uploads: uploads::Uploads,
     receiving: Semaphore,
-    /// No file is removed before its time here. A file without an entry is unknown.
+    /// The earliest time at which each file may be removed. [`Timing::unknown_kept`] applies to files without an entry.
     kept_until: Mutex<BTreeMap<Digest, Instant>>,
     /// Held while a file is fetched, confirmed or removed.
     locks: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
-    /// When a copy last verified each file, for two rounds. Hashing a large file can take longer than one.
+    /// When `copy` last verified each file. The result is cached for two rounds, because hashing a large file can take longer than one round.
     verified_at: Mutex<BTreeMap<Digest, Instant>>,
     /// Files that were read since they were last hashed.
     served: Mutex<BTreeSet<Digest>>,
-    /// Not Raft's.
+    /// The runtime for blob work, which is separate from Raft's runtime.
     runtime: Handle,
     stop: CancellationToken,
 }
 
 impl BlobStore {
-    /// Its work runs on the caller's runtime until `stop`.
+    /// Starts the store. Its background work runs on the caller's runtime until `stop` is cancelled.
     #[must_use]
     pub fn start(consensus: Consensus, settings: Settings, stop: CancellationToken) -> Arc<Self> {
         settings.directory.remove_unfinished();
@@ -125,7 +127,7 @@ impl BlobStore {
         store
     }
 
-    /// The work goes on if its result is dropped.
+    /// Spawns `work`, which continues even if the returned future is dropped.
     fn spawn<T: Send + 'static, F: Future<Output = Result<T, BlobError>> + Send + 'static>(
         &self,
         work: F,

@@ -1,4 +1,5 @@
-//! What each node does by itself: repair, the holders in the records, the removal of files without a record, and rehashing.
+//! Each node's background maintenance. It fetches missing blobs, corrects the holders in the records, removes files without a
+//! record, and rehashes files to detect corruption.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +19,12 @@ use tokio::time::{Instant, sleep};
 use crate::{Blob, BlobError, BlobStore, Bucket, Digest, Directory, records};
 
 const RAFT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Without a change to the table, only one pass in this many looks at the files: the more files, the rarer.
+/// The minimum and maximum number of passes between file scans while the table is unchanged. More files mean rarer scans.
 const IDLE_PASSES: (usize, usize) = (10, 200);
 const FILES_PER_IDLE_PASS: usize = 20;
-/// A comparison takes at most one part in this many of the node's time, and so does rehashing.
+/// After comparing or rehashing, the node sleeps this many times as long as the work took.
 const DUTY_CYCLE: u32 = 20;
-/// A file that is being pulled is rehashed this often, and any other at most that often.
+/// The minimum intervals between rehashes: first for a file that is being pulled, then for all other files.
 const REHASH_EVERY: (Duration, Duration) = (Duration::from_secs(60), Duration::from_hours(7 * 24));
 
 /// What a node has to do about one recorded blob.
@@ -32,11 +33,11 @@ enum Repair {
     /// Corrects the record, to say whether this node has the file.
     SetHolder,
     Fetch,
-    /// Sees to it that this cluster's folder has the blob, then removes the file.
+    /// Ensures that this cluster's bucket folder has the blob, then removes the local file.
     MoveToBucket,
 }
 
-/// What a node knows of itself.
+/// The facts about this node that determine its repairs.
 struct Role {
     node: NodeId,
     is_leader: bool,
@@ -56,7 +57,7 @@ fn repair(blob: &Blob, has_file: bool, role: &Role) -> Option<Repair> {
     match &role.folder {
         Some(folder) if has_file && is_in_folder(blob, folder) => Some(Repair::MoveToBucket),
         _ if has_file != blob.holders.contains(&role.node) => Some(Repair::SetHolder),
-        // The cluster that this one was restored from may delete its objects.
+        // After a restore, copy objects into this cluster's folder, because the original cluster may delete them.
         Some(folder) => (has_file
             || role.is_leader && blob.is_in_bucket() && !is_in_folder(blob, folder))
         .then_some(Repair::MoveToBucket),
@@ -69,7 +70,7 @@ fn key(digest: &Digest) -> RowKey {
 }
 
 impl BlobStore {
-    /// Runs until dropped.
+    /// Runs all maintenance loops until dropped.
     pub(crate) async fn maintain(self: Arc<Self>) -> Result<(), BlobError> {
         futures::join!(
             self.keep_comparing(),
@@ -110,7 +111,7 @@ impl BlobStore {
         }
     }
 
-    /// Returns the number of files.
+    /// Compares the records with the local files, and repairs the differences. Returns the number of files.
     async fn compare(
         &self,
         unknown_since: &mut BTreeMap<Digest, Instant>,
@@ -122,7 +123,7 @@ impl BlobStore {
             is_leader: self.consensus.status().leadership.is_me && state.mode() != Mode::Drill,
             folder: self.settings.bucket.as_ref().map(|_| self.own_folder()),
         };
-        // Files are listed after the state is read, so the list has each file that a record counts on.
+        // List the files after reading the state, so that the list includes every file that a record relies on.
         let (files, repairs) = self
             .on_disk(move |directory| {
                 let files = directory.list()?;
@@ -205,7 +206,7 @@ impl BlobStore {
             .read(digest.as_str())
             .filter(|it| is_in_folder(it, &folder))
         {
-            // The record could name an object of another bucket than this node's.
+            // Check the object before removing the file: the record could refer to a different bucket than this node uses.
             drop(
                 bucket
                     .read(&recorded.object.unwrap_or_default(), size, 0..0)
@@ -218,7 +219,7 @@ impl BlobStore {
         Ok(())
     }
 
-    /// A blob that no member has waits for a new push.
+    /// Fetches a blob from another node. If no member has the blob, it stays missing until it is pushed again.
     async fn fetch(&self, digest: &Digest, blob: &Blob) -> Result<(), BlobError> {
         let mut result = Ok(());
         for member in self.consensus.status().members {
@@ -272,7 +273,7 @@ impl BlobStore {
     /// Whether this cluster may delete files that it has never had a record of. They may be another cluster's, or newer than a restored state.
     async fn owns_directory(&self) -> Result<bool, BlobError> {
         let state = self.consensus.state();
-        // Until then, the cluster's name is not final.
+        // The cluster's folder name is not final until this node is recorded in the state.
         if state.node(self.consensus.node()).is_none() {
             return Ok(false);
         }
@@ -289,7 +290,7 @@ impl BlobStore {
         files: &BTreeMap<Digest, u64>,
         unknown_since: &mut BTreeMap<Digest, Instant>,
     ) -> Result<(), BlobError> {
-        // The original cluster may use the same directory.
+        // A restored cluster that is not active deletes nothing, because the original may use the same directory.
         if self.consensus.state().mode() != Mode::Active {
             return Ok(());
         }
@@ -304,7 +305,7 @@ impl BlobStore {
         let mut is_due = |digest: &Digest, state: &State| {
             let mut kept_until = self.kept_until.lock();
             if state.table().get(&key(digest)).is_some() {
-                // An earlier process may have confirmed it a moment ago.
+                // Hold the file, because this node may have confirmed it just before a restart.
                 kept_until
                     .entry(digest.clone())
                     .or_insert(now + timing.hold);
@@ -323,7 +324,7 @@ impl BlobStore {
         if due.is_empty() {
             return Ok(());
         }
-        // This node may be behind.
+        // This node's state may be stale, so check again after a read barrier.
         let state = self.current_state().await?;
         for digest in due {
             let (_lock, name) = (self.lock(digest).await, digest.clone());
@@ -335,7 +336,7 @@ impl BlobStore {
         Ok(())
     }
 
-    /// The files that were read come first, then one of the others in each pass.
+    /// Rehashes files until dropped. Each pass checks the recently read files, and then one other file.
     async fn keep_rehashing(&self) {
         let (mut recent, mut remaining) = (BTreeMap::<Digest, Instant>::new(), Vec::new());
         let mut listed_at = None::<Instant>;
@@ -348,7 +349,7 @@ impl BlobStore {
                         .unwrap_or_default()
                         .into_keys(),
                 );
-                // A node that restarts often still reaches all of them.
+                // Start at a random file, so that a node that restarts often still checks all files.
                 let start = entropy::number() as usize % remaining.len().max(1);
                 remaining.rotate_left(start);
                 listed_at = Some(Instant::now());
@@ -371,7 +372,7 @@ impl BlobStore {
         }
     }
 
-    /// The next pass then fetches the blob.
+    /// Moves a corrupt file aside. The next pass then fetches the blob again.
     async fn set_aside_if_damaged(&self, digest: &Digest) -> Result<(), BlobError> {
         let (lock, name) = (self.lock(digest).await, digest.clone());
         let is_set_aside = self

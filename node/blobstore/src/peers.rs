@@ -16,13 +16,13 @@ use tonic::{Request, Response, Status};
 
 use crate::{BlobError, BlobStore, Digest, Directory};
 
-/// An hour, by default.
+/// The maximum number of replication rounds. With the default timing, they take an hour.
 const ROUNDS_MAX: usize = 12;
 
 pub(crate) type Peer = BlobsClient<Wire>;
 
 impl BlobStore {
-    /// On a connection of its own, so that a stalled reader holds up no other transfer.
+    /// Creates a client for `node` with a separate connection, so that a stalled reader does not block other transfers.
     pub(crate) fn peer(&self, node: NodeId) -> Result<Peer, BlobError> {
         let member = self
             .consensus
@@ -37,7 +37,7 @@ impl BlobStore {
         ))
     }
 
-    /// Returns a majority of the voters that has the blob. The other members go on copying it.
+    /// Waits until a majority of the voters has the blob, and returns the nodes that have it. The other members continue copying.
     pub(crate) async fn replicate(
         self: &Arc<Self>,
         digest: &Digest,
@@ -99,7 +99,7 @@ impl BlobStore {
         Ok(holders)
     }
 
-    /// Returns once this node has an intact, durable file.
+    /// Ensures that this node has an intact, durable file, by copying it from the node `from` if necessary.
     pub(crate) async fn copy(
         &self,
         digest: &Digest,
@@ -119,7 +119,7 @@ impl BlobStore {
             .await
             .unwrap_or(false)
         {
-            // An earlier process may have ended between the rename and this.
+            // An earlier process may have crashed between the rename and the directory fsync.
             self.on_disk(Directory::sync).await?;
         } else {
             let content = self.read_peer(from, digest, size, 0..size).await?;
@@ -133,14 +133,14 @@ impl BlobStore {
         Ok(())
     }
 
-    /// For the peer port.
+    /// The gRPC service to mount on the peer port.
     #[must_use]
     pub fn service(self: &Arc<Self>) -> BlobsServer<BlobService> {
         BlobsServer::new(BlobService(Arc::clone(self)))
     }
 }
 
-/// During a change of members there are two sets of voters.
+/// Whether `holders` includes a majority of every voter set. There are two sets during a membership change.
 fn is_majority(holders: &BTreeSet<NodeId>, quorums: &[BTreeSet<NodeId>]) -> bool {
     !quorums.is_empty()
         && quorums

@@ -14,11 +14,11 @@ use tokio::time::timeout;
 
 use crate::{Blob, BlobError, BlobStore, CHUNK_BYTES, Content, Digest, Directory, STALL, records};
 
-/// For the head of a node's response.
+/// The timeout for the start of a peer's response.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl BlobStore {
-    /// A range of a blob that has `size` bytes. The reader verifies the content.
+    /// Streams a range of a blob that has `size` bytes. The caller must verify the content.
     pub async fn read(
         &self,
         digest: &Digest,
@@ -34,7 +34,7 @@ impl BlobStore {
             .iter()
             .map(|it| it.node)
             .filter(|node| *node != self.consensus.node());
-        // The first that answers is read, so that a node that hangs costs no time.
+        // Ask all peers at once and use the first response, so that a hung node causes no delay.
         let mut opened: stream::FuturesUnordered<_> = others
             .map(|node| self.read_peer(node, digest, size, range.clone()))
             .collect();
@@ -57,7 +57,8 @@ impl BlobStore {
         if self.has_file(digest, size).await?
             && let Ok(content) = self.read_file(digest, range.clone()).await
         {
-            // A reader that finds damage cannot say so. Without a record it is a peer that copies a new upload.
+            // Queue the file for rehashing, because readers cannot report corruption. A file without a record is skipped: it is a
+            // new upload that a peer is copying.
             if !range.is_empty() && self.record(digest).is_some() {
                 self.served.lock().insert(digest.clone());
             }
@@ -170,7 +171,7 @@ impl BlobStore {
         self.on_disk(move |_| writer.finish(&digest)).await
     }
 
-    /// Copies the blobs of `state` that `target` lacks. After a failure it goes on with the others, and returns the first.
+    /// Copies the blobs of `state` that `target` lacks. Continues after a failure, and returns the first error.
     pub async fn back_up(&self, state: &State, target: &Directory) -> Result<(), BlobError> {
         let listed = target.clone();
         let (present, mut result) = (self.on_disk(move |_| listed.list()).await?, Ok(()));

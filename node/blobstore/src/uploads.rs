@@ -1,4 +1,5 @@
-//! Uploads. One lives at the node where it began, outside Raft. Its id names that node, and the others forward each step to it.
+//! Resumable blob uploads. An upload stays on the node where it began, outside Raft. Its id includes that node's id, so other
+//! nodes can forward each step to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::peers::Peer;
 use crate::{Blob, BlobError, BlobStore, CHUNK_BYTES, Content, Digest, STALL, Writer};
 
-/// Unfinished uploads at one node, and of one scope there. Each has an open file.
+/// The maximum number of unfinished uploads on a node: in total, and per scope. Each upload has an open file.
 const UPLOADS_MAX: (usize, usize) = (2048, 256);
 
 pub(crate) type Uploads = Mutex<BTreeMap<String, Unfinished>>;
@@ -30,12 +31,12 @@ pub(crate) struct Unfinished {
 /// A handle on an upload at any node.
 pub struct Upload {
     store: Arc<BlobStore>,
-    /// By which it is resumed.
+    /// The id with which the upload can be resumed.
     pub id: String,
     scope: String,
-    /// `None` at its own node.
+    /// The client for the node that has the upload, or `None` if this node has it.
     peer: Option<Peer>,
-    /// The bytes so far.
+    /// The number of bytes received so far.
     pub size: u64,
 }
 
@@ -99,7 +100,7 @@ impl BlobStore {
         Ok(upload)
     }
 
-    /// A whole upload of a small blob.
+    /// Uploads a small blob in one call.
     pub async fn put(self: &Arc<Self>, digest: &Digest, data: Bytes) -> Result<Blob, BlobError> {
         let upload = self.begin("").await?;
         upload
@@ -108,7 +109,7 @@ impl BlobStore {
         upload.finish(digest).await
     }
 
-    /// A caller that goes away does not interrupt the step.
+    /// Runs one step of a local upload. The step finishes even if the caller disconnects.
     pub(crate) async fn upload_step(
         self: &Arc<Self>,
         request: UploadRequest,
@@ -248,13 +249,13 @@ impl Upload {
         })
     }
 
-    /// Removes what has arrived.
+    /// Cancels the upload and deletes its data.
     pub async fn cancel(&self) -> Result<(), BlobError> {
         self.step(Some(Step::Cancel(true))).await.map(drop)
     }
 }
 
-/// About one chunk, or what a slow sender has sent in a while. Empty at the end of `body`, which must be fused.
+/// Reads about one chunk from `body`, or less if the sender is slow. Returns no bytes at the end of `body`, which must be fused.
 async fn gather(body: &mut Content) -> Result<Bytes, BlobError> {
     let (mut data, began) = (BytesMut::new(), Instant::now());
     while data.len() < CHUNK_BYTES && (data.is_empty() || began.elapsed() < STALL) {

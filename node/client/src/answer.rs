@@ -1,4 +1,4 @@
-//! From the bytes of a response to a value or an exception.
+//! Parses an HTTP response into a JSON value or an API exception.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -6,21 +6,21 @@ use serde_json::{Map, Value};
 
 use crate::error::ClientError;
 
-/// How much of an answer that is not of this API is shown.
+/// How many characters of a malformed response an error includes.
 const EXCERPT_CHARS: usize = 200;
 
-/// A whole response.
+/// A fully buffered response.
 pub(crate) struct Answer {
     pub(crate) endpoint: String,
     pub(crate) status: StatusCode,
     pub(crate) request_id: String,
-    /// Of the state that it shows.
+    /// The log index of the state that the response reflects.
     pub(crate) index: Option<u64>,
     pub(crate) body: Bytes,
 }
 
 impl Answer {
-    /// Whether the node could not answer for want of a leader, and changed nothing: another node may know one.
+    /// Whether the call failed without effect because the node has no leader. Another node may know the leader.
     pub(crate) fn knows_no_leader(&self, is_read: bool) -> bool {
         let says = |words: &str| {
             let mut all = self.body.windows(words.len());
@@ -42,7 +42,7 @@ impl Answer {
         }
     }
 
-    /// The same of an answer that cannot be a success.
+    /// Converts a failed response into its exception, or into [`ClientError::Malformed`].
     pub(crate) fn into_refusal(self) -> ClientError {
         match serde_json::from_slice(&self.body) {
             Ok(Value::Object(fields)) if fields.get("__type").is_some_and(Value::is_string) => {
@@ -69,7 +69,7 @@ impl Answer {
         }
     }
 
-    /// The error that says what came instead of an answer of this API.
+    /// Builds a [`ClientError::Malformed`] with an excerpt of the body.
     pub(crate) fn malformed(self) -> ClientError {
         let text = String::from_utf8_lossy(&self.body);
         let detail = if text.trim().is_empty() {

@@ -1,4 +1,4 @@
-//! A backup of the cluster's state, piece by piece: it may be larger than memory.
+//! Downloads a backup of the cluster's state as a stream, because it may be larger than memory.
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -17,15 +17,15 @@ pub struct Download {
 }
 
 impl Client {
-    /// Begins a backup of the state as of now, from the first node that gives one.
+    /// Starts downloading a backup of the current state, from the first node that provides it.
     ///
     /// # Errors
-    /// See [`ClientError`]; what failed last where no node gives one.
+    /// The last [`ClientError`], if no node provides a backup.
     pub async fn backup(&self) -> Result<Download, ClientError> {
         self.download(None).await
     }
 
-    /// Begins the download of a blob, named as its file is: `sha256-HEX`.
+    /// Starts downloading a blob. `name` is its file name, `sha256-HEX`.
     ///
     /// # Errors
     /// As [`Client::backup`].
@@ -49,10 +49,11 @@ impl Client {
 }
 
 impl Download {
-    /// The next piece; none behind the last. A node that breaks off in order looks like the end: the backup itself says whether it is whole.
+    /// Returns the next chunk, or `None` at the end. A stream that the node closes early also looks like the end, so verify the
+    /// backup afterwards.
     ///
     /// # Errors
-    /// If the connection broke, or nothing came for as long as a call may take.
+    /// If the connection breaks, or no data arrives within the client's timeout.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let shared = &self.client.shared;
         let interrupted = |source| ClientError::Interrupted {
@@ -66,7 +67,7 @@ impl Download {
                 return Ok(None);
             };
             let frame = frame.map_err(|error| interrupted(error.into()))?;
-            // Trailers hold nothing of it.
+            // Skip HTTP trailers.
             if let Ok(bytes) = frame.into_data() {
                 return Ok(Some(bytes));
             }

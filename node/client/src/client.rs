@@ -1,4 +1,4 @@
-//! The client: picks an endpoint, signs, sends, and goes on to the next endpoint where nothing was sent.
+//! [`Client`], which signs and sends requests, and fails over to the next endpoint when that is safe.
 
 use std::error::Error as StdError;
 use std::path::Path;
@@ -25,29 +25,29 @@ use crate::message::Message;
 use crate::sign::Signer;
 use crate::tls::{self, Roots};
 
-/// A host that is down often swallows the first packet; a living one in reach accepts in milliseconds.
+/// The connect timeout. A host that is down often drops packets silently, while a reachable host accepts within milliseconds.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
-/// Nodes close idle connections sooner or later; ours go first, so that a call rarely meets one that is being closed.
+/// The client closes idle connections before the node does, so that a call rarely uses a connection that is being closed.
 const IDLE_LIMIT: Duration = Duration::from_secs(30);
 
-/// The largest answer that is read: a hundred described tasks with everything they can carry stay well below it.
+/// The maximum response size. A description of a hundred tasks of the largest size is well below it.
 pub(crate) const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The pause before a call is repeated, doubled each time up to [`PAUSE_MAX`]: an election takes about a second.
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Names the moment that a call looks at.
+/// The header that selects a point in the past to read from.
 const AT: &str = "x-quorate-at";
-/// In a request it asks for the API addresses of all nodes, and in a response it has them.
+/// In a request, this header asks for the API addresses of all nodes. In a response, it contains them.
 const NODES: &str = "x-quorate-nodes";
 
 /// A client of one cluster. Clones share connections; one is enough for hundreds of concurrent calls.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
-    /// The moment that its calls look at; `None`: now.
+    /// The point in the past that calls read from, or `None` for the present.
     at: Option<Arc<str>>,
     on_nodes: Option<Arc<OnNodes>>,
 }
@@ -63,13 +63,13 @@ pub(crate) struct Shared {
     pub(crate) timeout: Duration,
 }
 
-/// An output, and how new the state is that it shows.
+/// An operation's output, with the log index of the state that it reflects.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Shown {
     /// The output.
     pub output: Value,
-    /// The place in the log of the state that the output shows; of two, the one with the lower index is the older. Nothing where the output shows
-    /// no replicated state.
+    /// The log index of the state that the output reflects. A lower index means an older state. `None` if the output does not
+    /// come from the replicated state.
     pub index: Option<u64>,
 }
 
@@ -93,7 +93,7 @@ impl Client {
         Self::with_ca_bundle(config, bundle.as_deref().map(Path::new))
     }
 
-    /// A client that trusts the CAs in a PEM file, or without one the system's.
+    /// Creates a client that trusts the CAs in the PEM file `bundle`, or the system's CAs if `bundle` is `None`.
     ///
     /// # Errors
     /// As [`Client::new`].
@@ -156,15 +156,15 @@ impl Client {
         })
     }
 
-    /// The same client, whose calls look at a moment of the past: an index of the log, a time (RFC 3339), or how long ago (`10m`). Calls
-    /// that change something are refused then.
+    /// Returns a client that reads the state at a point in the past: a log index, a time (RFC 3339), or an age (`10m`). Writes
+    /// through that client are rejected.
     ///
     /// # Errors
-    /// [`ConfigError::NotPlain`], if that can be no moment.
+    /// [`ConfigError::NotPlain`] if `moment` is empty or is not printable ASCII.
     pub fn at(&self, moment: &str) -> Result<Self, ConfigError> {
         let is_plain = moment.bytes().all(|byte| (b' '..=b'~').contains(&byte));
         if moment.trim().is_empty() || !is_plain {
-            return Err(ConfigError::NotPlain("the moment to look at"));
+            return Err(ConfigError::NotPlain("the point in time"));
         }
         Ok(Self {
             at: Some(moment.trim().into()),
@@ -172,7 +172,8 @@ impl Client {
         })
     }
 
-    /// The same client, which calls `learn` with `HOST:PORT` of every node's API after each successful call. Older nodes do not name them.
+    /// Makes the client call `learn` with every node's API address (`HOST:PORT`) after each successful call. Older nodes do not
+    /// send these addresses.
     #[must_use]
     pub fn on_nodes(self, learn: impl Fn(&[&str]) + Send + Sync + 'static) -> Self {
         Self {
@@ -187,20 +188,20 @@ impl Client {
     /// See [`ClientError`]; after a timeout the outcome is unknown.
     ///
     /// # Panics
-    /// If `operation` is not of letters and digits.
+    /// If `operation` is not alphanumeric.
     pub async fn call(&self, operation: &str, body: Value) -> Result<Value, ClientError> {
         self.exchange(&Message::ecs(operation, &body))
             .await?
             .into_json()
     }
 
-    /// As [`Client::call`], and says how new the state is that the output shows.
+    /// Like [`Client::call`], but also returns the log index of the state that the output reflects.
     ///
     /// # Errors
     /// As [`Client::call`].
     ///
     /// # Panics
-    /// If `operation` is not of letters and digits.
+    /// If `operation` is not alphanumeric.
     pub async fn look(&self, operation: &str, body: Value) -> Result<Shown, ClientError> {
         let answer = self.exchange(&Message::ecs(operation, &body)).await?;
         let index = answer.index;
@@ -208,26 +209,27 @@ impl Client {
         Ok(Shown { output, index })
     }
 
-    /// Calls an operation that Quorate has beside those of ECS, such as `ListNodes`.
+    /// Calls one of Quorate's own operations, such as `ListNodes`.
     ///
     /// # Errors
     /// See [`ClientError`]; after a timeout the outcome is unknown.
     ///
     /// # Panics
-    /// If `operation` is not of letters and digits.
+    /// If `operation` is not alphanumeric.
     pub async fn call_quorate(&self, operation: &str, body: Value) -> Result<Value, ClientError> {
         self.exchange(&Message::quorate(operation, &body))
             .await?
             .into_json()
     }
 
-    /// Calls an operation of any service by its signing name, such as `elasticloadbalancing`, in JSON whatever protocol AWS has for it.
+    /// Calls an operation of any service by its signing name, such as `elasticloadbalancing`. The call uses JSON even if the AWS
+    /// service uses another protocol.
     ///
     /// # Errors
     /// See [`ClientError`]. Its code is the name of the error's shape in the service's model.
     ///
     /// # Panics
-    /// If `operation` is not of letters and digits.
+    /// If `operation` is not alphanumeric.
     pub async fn call_service(
         &self,
         service: &'static str,
@@ -245,7 +247,7 @@ impl Client {
     /// See [`ClientError`]; after a timeout the outcome is unknown.
     ///
     /// # Panics
-    /// If `operation` is not of letters and digits.
+    /// If `operation` is not alphanumeric.
     pub async fn call_secrets_manager(
         &self,
         operation: &str,
@@ -256,14 +258,14 @@ impl Client {
             .into_json()
     }
 
-    /// As [`Client::call`], repeated until the outcome is known or the deadline passes. Only for calls that may be
-    /// carried out twice: reads, deletions, and writes that carry a `clientToken`.
+    /// Like [`Client::call`], but retries until the outcome is known or the deadline passes. Use it only for idempotent calls:
+    /// reads, deletions, and writes with a `clientToken`.
     ///
     /// # Errors
-    /// An exception at once; what failed last, once the deadline has passed.
+    /// A permanent error is returned at once. At the deadline, the last transient error is returned.
     ///
     /// # Panics
-    /// If `operation` is not of letters and digits.
+    /// If `operation` is not alphanumeric.
     pub async fn call_until(
         &self,
         operation: &str,
@@ -288,7 +290,7 @@ impl Client {
         }
     }
 
-    /// Asks the cluster whom it takes us for (STS GetCallerIdentity).
+    /// Returns the identity of this client's credentials (STS GetCallerIdentity).
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -303,7 +305,7 @@ impl Client {
         self.exchange_within(message, self.shared.timeout).await
     }
 
-    /// Sends to the preferred endpoint, and to the others in turn while nothing has been sent that matters.
+    /// Sends to the preferred endpoint, then tries the others in turn as long as the request cannot have changed anything.
     async fn exchange_within(
         &self,
         message: &Message,
@@ -321,7 +323,7 @@ impl Client {
             let index = (first + step) % endpoints.len();
             let endpoint = &endpoints[index];
             match timeout_at(deadline, self.send(endpoint, message)).await {
-                // It may be the one that is cut off, or left behind.
+                // This node may be partitioned or lagging, so try the next endpoint.
                 Ok(Ok(answer)) if answer.knows_no_leader(message.is_read) => {
                     without_leader.get_or_insert(answer);
                 }
@@ -334,7 +336,7 @@ impl Client {
                 // A node that is down must not hide another's certificate error.
                 Ok(Err(SendError::Connect(cause))) if last_cause.is_some() && is_down(&*cause) => {}
                 Ok(Err(SendError::Connect(cause))) => last_cause = Some(cause),
-                // Whether a read was carried out is all the same: the next endpoint is asked.
+                // A read is safe to repeat, so try the next endpoint.
                 Ok(Err(SendError::Broken(cause))) if message.is_read => {
                     self.leave(index);
                     last_cause = Some(cause);
@@ -369,22 +371,22 @@ impl Client {
         })
     }
 
-    /// Asks for something that is told bit by bit, from the endpoint that answered last on; gives the body once it begins, and whose it is. An
-    /// endpoint that fails in passing, or of whose failure `others_may` do better, is passed over.
+    /// Opens a streaming response, starting at the preferred endpoint. Returns the body and the endpoint's index. Tries the next
+    /// endpoint after a transient error, or if `should_fail_over` returns true.
     ///
     /// # Errors
-    /// What a node said, else what failed last.
+    /// A node's rejection if there was one, and otherwise the last error.
     pub(crate) async fn open_any(
         &self,
         message: &Message,
         deadline: Instant,
-        others_may: impl Fn(&ClientError) -> bool,
+        should_fail_over: impl Fn(&ClientError) -> bool,
     ) -> Result<(Incoming, usize), ClientError> {
         let shared = &self.shared;
         let count = shared.endpoints.len();
         let first = shared.preferred.load(Ordering::Relaxed);
         let mut last: Option<ClientError> = None;
-        // One that takes the connection and says nothing must not take the time of the others.
+        // Split the timeout, so that an endpoint that hangs leaves time for the others.
         let share = shared.timeout / u32::try_from(count).unwrap_or(u32::MAX);
         for index in (first..first + count).map(|at| at % count) {
             let limit = deadline.min(Instant::now() + share);
@@ -395,8 +397,8 @@ impl Client {
                 }
                 Err(ClientError::Unreachable { source, .. })
                     if last.is_some() && is_down(&*source) => {}
-                Err(error) if error.is_passing() || others_may(&error) => {
-                    // A node's word says more than that another is not there.
+                Err(error) if error.is_passing() || should_fail_over(&error) => {
+                    // A node's rejection is more informative than another node's transient error.
                     if last.as_ref().is_none_or(ClientError::is_passing) {
                         last = Some(error);
                     }
@@ -407,7 +409,7 @@ impl Client {
         Err(last.expect("there is at least one endpoint"))
     }
 
-    /// Asks one endpoint.
+    /// Opens a streaming response from one endpoint.
     async fn open(
         &self,
         index: usize,
@@ -449,13 +451,13 @@ impl Client {
         self.shared.endpoints[self.shared.preferred.load(Ordering::Relaxed)].to_string()
     }
 
-    /// The region that it signs for.
+    /// The region used to sign requests.
     #[must_use]
     pub fn region(&self) -> &str {
         &self.shared.signer.region
     }
 
-    /// The key that signs.
+    /// The id of the access key used to sign requests.
     pub fn access_key_id(&self) -> &str {
         &self.shared.signer.access_key_id
     }
@@ -465,7 +467,7 @@ impl Client {
         self.leave(self.shared.preferred.load(Ordering::Relaxed));
     }
 
-    /// Lets the next call begin at another endpoint, unless a concurrent one has already moved on.
+    /// Makes the next call start at the endpoint after `index`, unless a concurrent call has already switched endpoints.
     pub(crate) fn leave(&self, index: usize) {
         let next = (index + 1) % self.shared.endpoints.len();
         let _already_moved = self.shared.preferred.compare_exchange(
@@ -510,7 +512,7 @@ impl Client {
     }
 }
 
-/// The cluster's id of a request; empty if it gave none.
+/// The request id in a response's headers, or an empty string.
 pub(crate) fn request_id(headers: &HeaderMap) -> String {
     let id = headers.get("x-amzn-requestid");
     id.and_then(|id| id.to_str().ok())
@@ -518,7 +520,7 @@ pub(crate) fn request_id(headers: &HeaderMap) -> String {
         .to_owned()
 }
 
-/// The place in the log of the state that an answer shows, where it says so.
+/// The log index in a response's headers, if any.
 fn index(headers: &HeaderMap) -> Option<u64> {
     headers.get("x-quorate-index")?.to_str().ok()?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Where a client calls and as whom: given by hand or read from the variables that AWS tools read.
+//! A client's endpoints and credentials, set directly or read from the standard AWS environment variables.
 
 use std::time::Duration;
 
@@ -7,28 +7,28 @@ use http::Uri;
 /// The region that is assumed when none is named, as everywhere in Quorate.
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// The time a call is given unless set: longer than an election, so that one dead leader alone does not fail a call, and than the 30 s for which a node
-/// tries, so that its answer says what is wrong.
+/// The default timeout of a call. It is longer than an election, so that a leader failure alone does not fail the call. It also
+/// exceeds the node's own 30 s timeout, so that the caller receives the node's error message.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Where a client calls, as whom, and how long it waits.
+/// A client's endpoints, credentials and timeout.
 #[derive(Clone)]
 pub struct ClientConfig {
     /// `https://host:port` or `http://host:port` of one or more nodes; the first that accepts a connection is kept.
     pub endpoints: Vec<String>,
     /// The region in the scope of every signature.
     pub region: String,
-    /// The public half of the key pair.
+    /// The access key id.
     pub access_key_id: String,
-    /// The secret half of the key pair.
+    /// The secret access key.
     pub secret_access_key: String,
-    /// What goes with a key pair of a session (AssumeRole).
+    /// The session token of temporary credentials, such as those from AssumeRole.
     pub session_token: Option<String>,
-    /// The time one call is given, over all endpoints it tries.
+    /// The total timeout of one call, across all endpoints that it tries.
     pub timeout: Duration,
 }
 
-/// Why a client cannot be made of what it was given.
+/// Why a client's configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// A variable that is needed is not set.
@@ -40,12 +40,12 @@ pub enum ConfigError {
     /// An endpoint is not of the form `https://host:port` or `http://host:port`, or its CA bundle cannot be used.
     #[error("endpoint {endpoint:?} cannot be used: {why}")]
     Endpoint {
-        /// What was given.
+        /// The configured endpoint.
         endpoint: String,
         /// What is wrong with it.
         why: String,
     },
-    /// A part of the signature would not survive as a header.
+    /// A value contains characters that cannot be sent in a signed header.
     #[error("{0} must be printable ASCII without spaces")]
     NotPlain(&'static str),
 }
@@ -104,10 +104,10 @@ fn split_endpoints(list: &str) -> Vec<String> {
         .collect()
 }
 
-/// An endpoint in the forms a request needs it.
+/// A parsed endpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
-    /// What requests go to: scheme, authority and the path `/`.
+    /// The request URI: scheme, authority and the path `/`.
     pub(crate) uri: Uri,
     /// The value of the `Host` header, as it is signed.
     pub(crate) host: String,
@@ -129,13 +129,13 @@ impl Endpoint {
             _ => return Err(refuse("it does not begin with https:// or http://")),
         };
         if uri.path() != "/" || uri.query().is_some() {
-            return Err(refuse("there is something after the port"));
+            return Err(refuse("it must not have a path or a query"));
         }
         let authority = uri.authority().ok_or_else(|| refuse("it names no host"))?;
         if authority.as_str().contains('@') {
-            return Err(refuse("a user name does not belong here"));
+            return Err(refuse("it must not contain a user name"));
         }
-        // The port that HTTP implies is left out, because hyper and every proxy leave it out of what they send.
+        // Omit the scheme's default port, as hyper and proxies do in the `Host` header.
         let host = match authority.port_u16() {
             Some(port) if port != implied_port => format!("{}:{port}", authority.host()),
             _ => authority.host().to_owned(),

@@ -1,4 +1,4 @@
-//! How a call can end without an answer, sorted by what the caller may conclude from it.
+//! The errors of a call, classified by whether the call may have taken effect.
 
 use std::error::Error as StdError;
 use std::time::Duration;
@@ -17,27 +17,27 @@ pub enum ClientError {
         message: String,
         /// The HTTP status.
         status: u16,
-        /// The cluster's id of the request, to be found in its logs.
+        /// The request id, which also appears in the cluster's logs.
         request_id: String,
         /// Every member of the exception other than its type and message, such as `resourceIds`.
         fields: Map<String, Value>,
     },
-    /// No endpoint accepted a connection, or none that a read was sent to answered: nothing was changed.
+    /// No endpoint accepted a connection or, for a read, responded. Nothing was changed.
     #[error("no endpoint could be reached (tried {tried})")]
     Unreachable {
         /// The endpoints that were tried, in order.
         tried: String,
-        /// Why the last of them failed, passing over those that are only down.
+        /// The last failure. Other errors take precedence over an endpoint that is simply down.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// The time of the call was over before an answer came; whether it was carried out is unknown.
+    /// The call timed out. It may or may not have taken effect.
     #[error(
         "no answer from {endpoint} within {limit:?}; whether the call was carried out is unknown"
     )]
     Timeout {
         /// The endpoint that was asked last.
         endpoint: String,
-        /// The time the whole call was given.
+        /// The call's timeout.
         limit: Duration,
     },
     /// The connection broke after the request had gone out; whether it was carried out is unknown.
@@ -47,23 +47,23 @@ pub enum ClientError {
     Interrupted {
         /// The endpoint that was asked.
         endpoint: String,
-        /// What broke.
+        /// The connection error.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// Something answered, but not in the protocol of the API.
-    #[error("{endpoint} gave an answer that is not of this API (HTTP {status}): {detail}")]
+    /// The response does not follow the API's protocol.
+    #[error("{endpoint} did not return a valid API response (HTTP {status}): {detail}")]
     Malformed {
         /// The endpoint that answered.
         endpoint: String,
         /// The HTTP status.
         status: u16,
-        /// What was found instead.
+        /// An excerpt of the response, or the parse error.
         detail: String,
     },
 }
 
 impl ClientError {
-    /// The name of the exception, if it is one.
+    /// The exception's name, if this error is an API exception.
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         match self {
@@ -82,7 +82,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the same call may well succeed later, without a change on the caller's side.
+    /// Whether the error is transient, so that the same call may succeed later.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         matches!(self, Self::Unreachable { .. }) || self.outcome_is_unknown()

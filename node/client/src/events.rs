@@ -1,4 +1,5 @@
-//! The stream of events: followed from node to node, each time from the last point that was heard.
+//! Reads the cluster's event stream (server-sent events). If a node fails, the reader resumes on another node from the last
+//! cursor, which the API calls a point.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,30 +14,30 @@ use crate::client::{ANSWER_BYTES_MAX, Client, PAUSE_MAX, PAUSE_MIN};
 use crate::error::ClientError;
 use crate::message::{Message, Target};
 
-/// A node says something every 15 seconds; one that says nothing for so long is gone.
+/// The read timeout. A healthy node sends a keepalive every 15 seconds.
 const SILENCE: Duration = Duration::from_secs(40);
 
-/// What is asked of the stream.
+/// Selects the events to read.
 #[derive(Clone, Debug, Default)]
 pub struct EventQuery {
-    /// Behind which point: `INDEX.PLACE`, or `kept` for all that is kept; with nothing, what comes next.
+    /// The cursor after which to start: `INDEX.PLACE`, or `kept` for all retained events. `None` selects only new events.
     pub after: Option<String>,
-    /// Of this cluster only, by name or ARN.
+    /// Selects one cluster's events, by cluster name or ARN.
     pub cluster: Option<String>,
-    /// Of this type only: task, instance, service or deployment.
+    /// Selects one event type: task, instance, service or deployment.
     pub kind: Option<String>,
-    /// Whether to go on with what comes, rather than end with what is there.
+    /// Whether to keep waiting for new events after the existing events have been read.
     pub follows: bool,
 }
 
-/// An event.
+/// An event received from the stream.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ToldEvent {
-    /// The point behind it, from which another reader may go on.
+    /// The cursor after this event, from which a reader can resume.
     pub point: String,
     /// Its type: task, instance, service or deployment.
     pub kind: String,
-    /// In EventBridge's shape.
+    /// The event in EventBridge's format.
     pub event: Value,
 }
 
@@ -50,12 +51,12 @@ pub struct Events {
 /// A connection to one node.
 struct Stream {
     body: Incoming,
-    lines: Lines,
+    lines: SseParser,
     index: usize,
 }
 
 impl Client {
-    /// A reader of the stream of events. It connects when it is first asked.
+    /// Creates an event reader. It connects on the first call of [`Events::next`].
     #[must_use]
     pub fn events(&self, query: EventQuery) -> Events {
         Events {
@@ -67,11 +68,11 @@ impl Client {
 }
 
 impl Events {
-    /// The next event, from whichever node tells it; `None` behind the last, if the stream is not followed.
+    /// Returns the next event. If the query does not follow the stream, returns `None` after the last event.
     ///
     /// # Errors
-    /// `EventsGoneException` if no node keeps what lies behind the last point any more; else what failed last, once no node could be
-    /// reached for as long as a call may take.
+    /// `EventsGoneException` if no node retains the events after the cursor. Otherwise the last error, if no node was reachable
+    /// within the client's timeout.
     pub async fn next(&mut self) -> Result<Option<ToldEvent>, ClientError> {
         loop {
             let mut stream = match self.stream.take() {
@@ -79,7 +80,7 @@ impl Events {
                 None => self.connect().await?,
             };
             let Some(message) = stream.message().await else {
-                // It broke, or its node has ended: the next one goes on.
+                // The connection broke or the node stopped. Resume on the next node.
                 self.client.leave(stream.index);
                 continue;
             };
@@ -88,7 +89,7 @@ impl Events {
             }
             match message.name.as_str() {
                 "end" => return Ok(None),
-                // Other nodes may keep more. If none does, connecting says so.
+                // Another node may retain older events. If no node does, reconnecting fails.
                 "gap" => self.client.leave(stream.index),
                 "" => self.stream = Some(stream),
                 kind => {
@@ -105,13 +106,13 @@ impl Events {
         }
     }
 
-    /// The last point that was heard: where another reader goes on.
+    /// The last cursor received, from which another reader can resume.
     #[must_use]
     pub fn point(&self) -> Option<&str> {
         self.query.after.as_deref()
     }
 
-    /// Asks all nodes in turn, again and again for as long as a call may take.
+    /// Tries all nodes in turn, retrying until the client's timeout.
     async fn connect(&mut self) -> Result<Stream, ClientError> {
         let deadline = Instant::now() + self.client.shared.timeout;
         let mut pause = PAUSE_MIN;
@@ -128,14 +129,14 @@ impl Events {
         }
     }
 
-    /// The first node that tells. One that does not keep the point is passed over for one that may; what is refused otherwise is
-    /// refused everywhere.
+    /// Connects to the first node that can serve the cursor. A node that no longer retains those events is skipped. Any other
+    /// rejection is final, because every node would return it.
     async fn connect_once(&self, deadline: Instant) -> Result<Stream, ClientError> {
         let message = Message::get(self.target());
         let (body, index) = self.client.open_any(&message, deadline, is_gone).await?;
         Ok(Stream {
             body,
-            lines: Lines::default(),
+            lines: SseParser::default(),
             index,
         })
     }
@@ -174,7 +175,7 @@ impl Stream {
     /// The next message; `None` if the connection broke, ended or has been silent for too long.
     async fn message(&mut self) -> Option<Received> {
         loop {
-            if let Some(message) = self.lines.whole.pop_front() {
+            if let Some(message) = self.lines.complete.pop_front() {
                 return Some(message);
             }
             let frame = timeout(SILENCE, self.body.frame()).await.ok()??.ok()?;
@@ -188,7 +189,7 @@ impl Stream {
     }
 }
 
-/// A message of server-sent events; without data it only says where the stream is.
+/// A server-sent event. An event without data only advances the cursor.
 #[derive(Debug, Default, PartialEq)]
 struct Received {
     id: Option<String>,
@@ -196,15 +197,15 @@ struct Received {
     data: String,
 }
 
-/// Bytes become lines, and lines messages.
+/// An incremental parser for server-sent events.
 #[derive(Default)]
-struct Lines {
+struct SseParser {
     rest: Vec<u8>,
     part: Received,
-    whole: VecDeque<Received>,
+    complete: VecDeque<Received>,
 }
 
-impl Lines {
+impl SseParser {
     fn take(&mut self, bytes: &Bytes) {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.rest.extend_from_slice(piece);
@@ -219,11 +220,11 @@ impl Lines {
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match name {
-            "" if line.is_empty() => self.whole.push_back(std::mem::take(&mut self.part)),
+            "" if line.is_empty() => self.complete.push_back(std::mem::take(&mut self.part)),
             "id" => self.part.id = Some(value.to_owned()),
             "event" => value.clone_into(&mut self.part.name),
             "data" => self.part.data.push_str(value),
-            // Comments, and what later versions add.
+            // Ignore comments, and fields added by later versions.
             _ => {}
         }
     }
@@ -237,7 +238,7 @@ mod tests {
     fn lines_become_messages_however_they_are_cut() {
         let text = b": quorate\nid: 4.0\n\nid: 5.1\nevent: task\ndata: {\"a\":\ndata: 1}\r\n\r\n";
         for size in 1..text.len() {
-            let mut lines = Lines::default();
+            let mut lines = SseParser::default();
             for piece in text.chunks(size) {
                 lines.take(&Bytes::copy_from_slice(piece));
             }
@@ -250,7 +251,7 @@ mod tests {
                 received("4.0", "", ""),
                 received("5.1", "task", "{\"a\":1}"),
             ];
-            assert_eq!(lines.whole, expected);
+            assert_eq!(lines.complete, expected);
         }
     }
 }

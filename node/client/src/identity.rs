@@ -1,12 +1,12 @@
-//! STS GetCallerIdentity: who the cluster takes us for. STS answers in XML, of which three texts are wanted.
+//! Parses the XML response of STS GetCallerIdentity.
 
 use crate::answer::Answer;
 use crate::error::ClientError;
 
-/// The whole request; STS takes a form.
+/// The form-encoded request body.
 pub(crate) const FORM: &str = "Action=GetCallerIdentity&Version=2011-06-15";
 
-/// Whom the cluster takes the caller for.
+/// The identity that the caller's credentials belong to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The account, twelve digits.
@@ -17,7 +17,7 @@ pub struct Identity {
     pub user_id: String,
 }
 
-/// Reads the three texts, or the error in the form that STS gives it.
+/// Extracts the identity, or the STS error, from a response.
 pub(crate) fn parse(answer: Answer) -> Result<Identity, ClientError> {
     let body = String::from_utf8_lossy(&answer.body).into_owned();
     let texts = (

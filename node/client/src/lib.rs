@@ -1,12 +1,12 @@
-//! The public API of a Quorate cluster as a client: signed ECS calls over HTTP or HTTPS, one connection pool, several nodes.
+//! A client for Quorate's public API. It sends signed calls over HTTP or HTTPS, pools connections, and fails over between nodes.
 //!
-//! Everything that speaks to a cluster from outside (the operator commands, benchmarks, tests, fault injection) goes
-//! through [`Client`]. It knows the wire, not the meaning of operations: bodies go in and come out as JSON with the
-//! names of the ECS API. Nothing here is shared with the server, so that one cannot hide the other's mistakes.
+//! The CLI, benchmarks, tests and fault injection all use [`Client`]; start reading there. The client implements only the
+//! protocol: request and response bodies are untyped JSON with the ECS API's field names. It shares no code with the server, so
+//! that a bug cannot cancel itself out.
 //!
-//! A call that ends in [`ClientError::Timeout`] or [`ClientError::Interrupted`] may have been carried out. Repeat it
-//! only if repeating is harmless, as with a `clientToken`; [`Client::call_until`] does so until a deadline. Reads are sent
-//! to the next node by themselves when a connection breaks.
+//! A call that fails with [`ClientError::Timeout`] or [`ClientError::Interrupted`] may have taken effect. Retry it only if it is
+//! idempotent, for example because it has a `clientToken`. [`Client::call_until`] retries until a deadline. Reads automatically
+//! fail over to the next node when a connection breaks.
 
 mod answer;
 mod backup;

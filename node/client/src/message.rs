@@ -1,4 +1,4 @@
-//! What is asked, before it has an endpoint and a signature: service, target, body.
+//! Builds API requests, and signs them for a given endpoint.
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
@@ -17,7 +17,7 @@ const ECS_TARGET: &str = "AmazonEC2ContainerServiceV20141113";
 /// The prefix of the operations that Quorate adds beside those of ECS, such as `ListNodes`.
 const QUORATE_TARGET: &str = "Quorate_20261122";
 
-/// Says which session a key pair belongs to.
+/// The header that carries the session token of temporary credentials.
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
 const USER_AGENT_VALUE: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
@@ -33,7 +33,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
 pub(crate) struct Target {
     method: Method,
     path: &'static str,
-    /// As it is signed: names in order, values escaped.
+    /// The canonical query string, with sorted names and escaped values.
     query: String,
 }
 
@@ -46,7 +46,7 @@ impl Target {
         }
     }
 
-    /// A GET with a query; the names are plain and in order.
+    /// A GET with a query. The names must be sorted and must not need escaping.
     pub(crate) fn get<'a>(
         path: &'static str,
         pairs: impl Iterator<Item = (&'static str, &'a str)>,
@@ -60,7 +60,7 @@ impl Target {
         }
     }
 
-    /// The first lines of what is signed.
+    /// The first three lines of the canonical request.
     fn signed(&self) -> String {
         format!("{}\n{}\n{}", self.method, self.path, self.query)
     }
@@ -85,7 +85,7 @@ pub(crate) struct Message {
     target: Option<String>,
     body: Bytes,
     body_sha256: String,
-    /// It changes nothing, so it may be sent twice.
+    /// Whether the call changes nothing, and so is safe to retry.
     pub(crate) is_read: bool,
 }
 
@@ -128,7 +128,7 @@ impl Message {
         }
     }
 
-    /// Something that is read at a place of its own.
+    /// A GET request for a path such as `/events` or `/backup`.
     pub(crate) fn get(to: Target) -> Self {
         Self {
             service: "ecs",
@@ -154,7 +154,7 @@ impl Message {
             target: Some(format!("{prefix}.{operation}")),
             body_sha256: sha256_hex(&body),
             body,
-            // So it is with every operation of the ECS model.
+            // In the ECS model, every operation with one of these prefixes is read-only.
             is_read: ["List", "Describe", "Read"]
                 .iter()
                 .any(|verb| operation.starts_with(verb)),

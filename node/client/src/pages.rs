@@ -1,17 +1,17 @@
-//! Calls that come in pieces: lists in pages, descriptions in hundreds.
+//! Helpers for paginated List operations and batched Describe operations.
 
 use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::error::ClientError;
 
-/// The most ids that the describing calls take at once.
+/// The maximum number of ids in one Describe call.
 pub const DESCRIBED_AT_ONCE: usize = 100;
 
-/// The same for DescribeServices.
+/// The maximum number of services in one DescribeServices call.
 const SERVICES_AT_ONCE: usize = 10;
 
-/// A list of pages that never ends is a fault of the cluster, not of the caller: a million entries are enough.
+/// The page limit, which protects the caller from a cluster that never stops paginating. It allows a million entries.
 const PAGES_MAX: usize = 10_000;
 
 impl Client {
@@ -21,7 +21,7 @@ impl Client {
     /// See [`ClientError`].
     ///
     /// # Panics
-    /// If `body` is not an object, or `operation` not of letters and digits.
+    /// If `body` is not an object, or `operation` is not alphanumeric.
     pub async fn paginate(
         &self,
         operation: &str,
@@ -42,15 +42,18 @@ impl Client {
         Ok(entries)
     }
 
-    /// Describes any number of things, as many per call as ECS takes: `describe("DescribeTasks", json!({"cluster": c}), "tasks",
-    /// ids)`. `member` names the ids in the request and the descriptions in the answer. The answer holds `member` and
-    /// `failures`, each over all calls.
+    /// Describes any number of resources, in batches of the size that ECS allows.
+    ///
+    /// Example: `describe("DescribeTasks", json!({"cluster": c}), "tasks", ids)`.
+    ///
+    /// `member` is the field that holds the ids in the request and the descriptions in the response. The result combines `member`
+    /// and `failures` from all batches.
     ///
     /// # Errors
     /// See [`ClientError`].
     ///
     /// # Panics
-    /// If `body` is not an object, or `operation` not of letters and digits.
+    /// If `body` is not an object, or `operation` is not alphanumeric.
     pub async fn describe(
         &self,
         operation: &str,

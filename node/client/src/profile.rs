@@ -1,4 +1,4 @@
-//! A profile of AWS's shared `credentials` and `config` files, as defaults for the variables of AWS tools.
+//! Reads a profile from AWS's shared `credentials` and `config` files, to provide defaults for the AWS environment variables.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::client::Client;
 
-/// A node pings every ten seconds.
+/// The read timeout. A healthy node pings every ten seconds.
 const SILENCE_LIMIT: Duration = Duration::from_secs(40);
 const INPUT_BYTES_MAX: usize = 32 << 10;
 

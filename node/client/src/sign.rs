@@ -1,6 +1,6 @@
-//! Signature Version 4, the half that signs, all headers signed.
+//! Signs requests with AWS Signature Version 4.
 //!
-//! Written apart from the server's half, and compared with AWS's own signer by a property test below.
+//! This code is independent of the server's verifier. A property test below compares it with AWS's own signer.
 
 use std::fmt::Write as _;
 use std::sync::Mutex;
@@ -12,10 +12,10 @@ use sha2::{Digest, Sha256};
 /// The only algorithm of this scheme.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-/// The most derived keys that are kept: one per service and day, for two services around midnight.
+/// The capacity of the derived key cache. A key is valid for one service and one day, so this covers two services across midnight.
 const KEYS_KEPT: usize = 4;
 
-/// A key pair in a region, with the keys derived for today.
+/// Signs requests with one access key for one region.
 pub(crate) struct Signer {
     pub(crate) access_key_id: String,
     /// `AWS4` and the secret, the start of every derivation.
@@ -23,7 +23,7 @@ pub(crate) struct Signer {
     /// Sent and signed with each request of a session.
     pub(crate) session_token: Option<String>,
     pub(crate) region: String,
-    /// Deriving costs four of the five HMACs of a signature, and the result holds for a day.
+    /// The cached signing keys. Deriving a key costs four of a signature's five HMACs, and the key is valid for a day.
     derived: Mutex<Vec<Derived>>,
 }
 
@@ -49,9 +49,10 @@ impl Signer {
         }
     }
 
-    /// The `Authorization` header for a request that begins with `head` (method, path and canonical query, each on a line), has exactly
-    /// these headers (lower-case names in order, `host` and `x-amz-date` among them) and a body of this digest. `amz_date` is the value
-    /// of `x-amz-date`.
+    /// Computes a request's `Authorization` header.
+    ///
+    /// `head` has the method, the path and the canonical query, each on its own line. `headers` must have sorted lower-case
+    /// names, including `host` and `x-amz-date`; all are signed. `amz_date` is the value of `x-amz-date`.
     pub(crate) fn authorization(
         &self,
         service: &'static str,

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 /// Which CAs are trusted.
 pub(crate) enum Roots<'a> {
-    /// No endpoint needs any.
+    /// No CAs, because no endpoint uses HTTPS.
     None,
     System,
     Bundle(&'a Path),
@@ -26,7 +26,7 @@ pub(crate) fn connector(
         reason = "ring has no post-quantum key exchange, but aws-lc-rs adds a long C build to the gate"
     )]
     let mut provider = rustls::crypto::ring::default_provider();
-    // The first gets a key share.
+    // Put X25519 first, because the client sends a key share for the first group.
     provider
         .kx_groups
         .sort_by_key(|it| it.name() != rustls::NamedGroup::X25519);

@@ -1,4 +1,4 @@
-//! Requests that carry their own credentials, such as those of the registry.
+//! Sends requests without an AWS signature, for APIs with their own authentication, such as the image registry.
 
 use std::error::Error;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::client::{ANSWER_BYTES_MAX, Client};
 use crate::error::ClientError;
 
 impl Client {
-    /// Sends a request, whose URI is a path, to [`Client::endpoint`]. Any status is a response.
+    /// Sends a request, whose URI is a path, to [`Client::endpoint`]. Returns the response whatever its status.
     ///
     /// # Errors
-    /// If there is none within `limit`.
+    /// If the connection fails, or no response arrives within `limit`.
     pub async fn send_unsigned(
         &self,
         mut request: Request<Bytes>,

@@ -11,7 +11,7 @@ use crate::error::ClientError;
 /// Reads are cheap for a node, and a task takes tenths of a second to start.
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 
-/// What tasks are waited for.
+/// The task status to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskStatus {
     /// `lastStatus` RUNNING; a task that stops instead fails the wait.
@@ -31,37 +31,37 @@ impl TaskStatus {
     }
 }
 
-/// Why a wait ended without what it waited for.
+/// Why the tasks did not reach the wanted status.
 #[derive(Debug, thiserror::Error)]
 pub enum WaitError {
-    /// The time was over; holds how the tasks were seen last.
+    /// The wait timed out.
     #[error("after {limit:?} not every task is {}: {seen}", wanted.name())]
     TimedOut {
-        /// What was waited for.
+        /// The wanted status.
         wanted: TaskStatus,
-        /// The time that was given.
+        /// The timeout.
         limit: Duration,
         /// Each task and its last status.
         seen: String,
     },
-    /// A task can no longer become what was waited for.
+    /// A task can no longer reach the wanted status.
     #[error("task {task} cannot become {} any more: {why}", wanted.name())]
     Impossible {
-        /// What was waited for.
+        /// The wanted status.
         wanted: TaskStatus,
         /// The ARN of the task.
         task: String,
         /// Its stop reason, or that it is missing.
         why: String,
     },
-    /// A call failed in a way that waiting does not mend.
-    #[error("describe the tasks")]
+    /// A call failed with a permanent error.
+    #[error("cannot describe the tasks")]
     Call(#[from] ClientError),
 }
 
 impl Client {
-    /// Waits until all of these tasks (ids or ARNs) have the status, and gives their descriptions. Failures that
-    /// pass, as during an election, are waited out.
+    /// Waits until all of these tasks (ids or ARNs) have the wanted status, and returns their descriptions. Transient errors, as
+    /// during an election, are retried.
     ///
     /// # Errors
     /// See [`WaitError`].

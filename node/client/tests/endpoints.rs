@@ -1,4 +1,4 @@
-//! What a client does with endpoints that are dead, silent or break off, over real sockets.
+//! Tests failover over real sockets, with endpoints that are down, hang, or close the connection.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// What a listener does with each request it has read to the end.
 #[derive(Clone, Copy)]
-enum Manner {
+enum Behaviour {
     Answer(&'static str),
     Refuse,
     BreakOff,
@@ -20,13 +20,13 @@ enum Manner {
 }
 
 /// Serves on a free port until the set is dropped; gives `http://host:port`.
-async fn serve(set: &mut JoinSet<()>, manner: Manner) -> String {
+async fn serve(set: &mut JoinSet<()>, behaviour: Behaviour) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     set.spawn(async move {
         let mut open = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            open.spawn(converse(stream, manner));
+            open.spawn(converse(stream, behaviour));
         }
     });
     endpoint
@@ -38,13 +38,13 @@ async fn dead() -> String {
     format!("http://{}", listener.local_addr().unwrap())
 }
 
-async fn converse(mut stream: TcpStream, manner: Manner) {
+async fn converse(mut stream: TcpStream, behaviour: Behaviour) {
     let mut seen = Vec::new();
     loop {
-        let (status, body) = match manner {
-            Manner::Answer(body) => (200, body),
-            Manner::Refuse => (500, r#"{"__type":"ServerException","message":"no leader"}"#),
-            Manner::BreakOff | Manner::StaySilent => (0, ""),
+        let (status, body) = match behaviour {
+            Behaviour::Answer(body) => (200, body),
+            Behaviour::Refuse => (500, r#"{"__type":"ServerException","message":"no leader"}"#),
+            Behaviour::BreakOff | Behaviour::StaySilent => (0, ""),
         };
         // Every body in these tests ends in `}` and no header does.
         while !seen.ends_with(b"}") {
@@ -53,10 +53,10 @@ async fn converse(mut stream: TcpStream, manner: Manner) {
             }
         }
         seen.clear();
-        match manner {
-            Manner::BreakOff => return,
-            Manner::StaySilent => std::future::pending().await,
-            Manner::Answer(_) | Manner::Refuse => {}
+        match behaviour {
+            Behaviour::BreakOff => return,
+            Behaviour::StaySilent => std::future::pending().await,
+            Behaviour::Answer(_) | Behaviour::Refuse => {}
         }
         let head = format!(
             "HTTP/1.1 {status} X\r\nx-amzn-requestid: r-9\r\ncontent-length: {}\r\n\r\n",
@@ -86,7 +86,7 @@ async fn a_dead_endpoint_is_passed_over() {
     let mut set = JoinSet::new();
     let (dead, alive) = (
         dead().await,
-        serve(&mut set, Manner::Answer(r#"{"clusterArns":[]}"#)).await,
+        serve(&mut set, Behaviour::Answer(r#"{"clusterArns":[]}"#)).await,
     );
     let client = client(&[&dead, &alive]);
     for _ in 0..3 {
@@ -100,8 +100,8 @@ async fn a_dead_endpoint_is_passed_over() {
 #[tokio::test]
 async fn a_read_that_broke_off_is_asked_elsewhere() {
     let mut set = JoinSet::new();
-    let broken = serve(&mut set, Manner::BreakOff).await;
-    let alive = serve(&mut set, Manner::Answer(r#"{"clusterArns":[]}"#)).await;
+    let broken = serve(&mut set, Behaviour::BreakOff).await;
+    let alive = serve(&mut set, Behaviour::Answer(r#"{"clusterArns":[]}"#)).await;
     let answer = client(&[&broken, &alive])
         .call("ListClusters", json!({}))
         .await;
@@ -119,7 +119,7 @@ async fn nothing_sent_is_told_from_outcome_unknown() {
         matches!(unreachable, ClientError::Unreachable { .. }) && !unreachable.outcome_is_unknown()
     );
 
-    let broken = client(&[&serve(&mut set, Manner::BreakOff).await])
+    let broken = client(&[&serve(&mut set, Behaviour::BreakOff).await])
         .call("RunTask", json!({}))
         .await
         .unwrap_err();
@@ -128,7 +128,7 @@ async fn nothing_sent_is_told_from_outcome_unknown() {
         "{broken}"
     );
 
-    let silent = client(&[&serve(&mut set, Manner::StaySilent).await])
+    let silent = client(&[&serve(&mut set, Behaviour::StaySilent).await])
         .call("RunTask", json!({}))
         .await
         .unwrap_err();
@@ -141,9 +141,9 @@ async fn nothing_sent_is_told_from_outcome_unknown() {
 #[tokio::test]
 async fn a_call_with_a_token_goes_on_at_the_next_endpoint() {
     let mut set = JoinSet::new();
-    let silent = serve(&mut set, Manner::StaySilent).await;
-    let broken = serve(&mut set, Manner::BreakOff).await;
-    let alive = serve(&mut set, Manner::Answer(r#"{"tasks":[]}"#)).await;
+    let silent = serve(&mut set, Behaviour::StaySilent).await;
+    let broken = serve(&mut set, Behaviour::BreakOff).await;
+    let alive = serve(&mut set, Behaviour::Answer(r#"{"tasks":[]}"#)).await;
     let deadline = Instant::now() + Duration::from_secs(5);
     let body = json!({"clientToken": quorate_client::client_token()});
     let answer = client(&[&silent, &broken, &alive])
@@ -155,7 +155,7 @@ async fn a_call_with_a_token_goes_on_at_the_next_endpoint() {
 #[tokio::test]
 async fn the_last_failure_is_told_at_the_deadline() {
     let mut set = JoinSet::new();
-    let refusing = serve(&mut set, Manner::Refuse).await;
+    let refusing = serve(&mut set, Behaviour::Refuse).await;
     let deadline = Instant::now() + Duration::from_millis(400);
     let error = client(&[&refusing])
         .call_until("RunTask", json!({}), deadline)

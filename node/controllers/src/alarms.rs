@@ -21,25 +21,27 @@ use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 const EVERY_MS: u64 = 5000;
 /// A period is evaluated this long after its end, when the samples of every agent and proxy have reached the nodes.
 const SETTLE_S: i64 = 8;
-/// Older periods stand in for missing ones, up to this many.
+/// The number of older periods that may be used in place of periods without data.
 const EXTRA_PERIODS: i64 = 2;
 /// A state that SetAlarmState has set lasts at least this long.
 const HOLD_S: f64 = 10.0;
-/// Up to this many alarms are evaluated in every pass, which finds late samples sooner. More are evaluated once for each new period.
+/// With at most this many alarms, all are evaluated in every pass, which finds late samples sooner. With more, each alarm is
+/// evaluated once per new period.
 const FEW: usize = 100;
 const VALUES_SHOWN: usize = 5;
 
-/// The controller.
+/// The controller that evaluates CloudWatch alarms.
 #[derive(Default)]
 pub struct Alarms {
     evaluations: Vec<Evaluation>,
-    /// By id, of alarms that kept their state: the row's version, and the seconds in which it has the same periods.
+    /// The alarms whose last evaluation changed nothing, by id. Each has its row's version, and the range of seconds in which the
+    /// same periods would be evaluated.
     unchanged: BTreeMap<String, (u64, Range<i64>)>,
 }
 
 impl Controller for Alarms {
     const NAME: &'static str = "alarms";
-    /// After a jump, the periods that it would look at have no samples.
+    /// After a clock jump, the periods to evaluate would have no samples.
     const CLOCK: ClockTrust = ClockTrust::New;
     const GATHER_MS: u64 = 1000;
 
@@ -93,16 +95,16 @@ impl Controller for Alarms {
 /// One evaluation of one alarm.
 pub struct Evaluation {
     alarm: Record<Alarm>,
-    /// Of a change among those that wait.
+    /// The sequence number for a state change. `None` while some node is too old to queue alarm changes.
     place: Option<u64>,
-    /// The seconds in which the alarm has these periods.
+    /// The range of seconds during which these periods are the alarm's newest.
     current: Range<i64>,
-    /// The samples that it needs.
+    /// The samples that the evaluation needs.
     pub range: SeriesRange,
 }
 
 impl Evaluation {
-    /// Those of all alarms.
+    /// Prepares the evaluations of all alarms.
     #[must_use]
     pub fn all(state: &State, now: Millis) -> Vec<Self> {
         Self::of(state.table().resources(ALARM, ""), state, now)
@@ -123,7 +125,7 @@ impl Evaluation {
         let period_s = alarm.data.period;
         let span_s = period_s * (alarm.data.condition.evaluation_periods + EXTRA_PERIODS);
         let (resolution_s, _) = metric::tier(period_s, span_s)?;
-        // Longer periods slide by the minute, as in CloudWatch, so that a metric with one value a minute has one in each.
+        // Longer periods slide by whole minutes, as in CloudWatch, so that a metric reported once a minute has a value in every period.
         let (settled_s, step_s) = (
             (now.0 / 1000) as i64 - SETTLE_S,
             period_s.min(60).max(resolution_s),
@@ -171,7 +173,7 @@ impl Evaluation {
                 )
             })
             .collect();
-        let (state, reason) = judge(&data.condition, &points)
+        let (state, reason) = evaluate(&data.condition, &points)
             .filter(|(state, _)| data.status.state_value != *state)?;
         let before = data.status.clone();
         let recent = Vec::from_iter(
@@ -191,8 +193,9 @@ impl Evaluation {
     }
 }
 
-/// The state and its reason; `None` keeps the state. `points` are each value's age in periods, from 1, and the value, newest first.
-fn judge(condition: &AlarmCondition, points: &[(i64, f64)]) -> Option<(AlarmState, String)> {
+/// Returns the alarm's state and its reason, or `None` to keep the current state. `points` are (age in periods, value) pairs,
+/// newest first. The newest period has age 1.
+fn evaluate(condition: &AlarmCondition, points: &[(i64, f64)]) -> Option<(AlarmState, String)> {
     let (periods, threshold) = (condition.evaluation_periods, condition.threshold);
     let needed = condition.datapoints_to_alarm.unwrap_or(periods);
     let (breaches, words): (fn(&f64, &f64) -> bool, _) = match condition.comparison_operator {
@@ -222,7 +225,7 @@ fn judge(condition: &AlarmCondition, points: &[(i64, f64)]) -> Option<(AlarmStat
                 format!("Insufficient Data: {periods} datapoints were unknown."),
             ));
         }
-        // Nothing has contradicted a breach that is old enough to have been confirmed.
+        // All available points breach. Raise the alarm once the oldest point is `needed` periods old.
         _ if breaching == points.len() as i64 => points
             .last()
             .is_some_and(|(age, _)| *age >= needed)
@@ -285,7 +288,7 @@ mod tests {
                     comparison_operator: Comparison::Greater,
                     treat_missing_data: MissingData::parse(treatment),
                 };
-                judge(&condition, &points).map_or("-", |(state, _)| state.as_str())
+                evaluate(&condition, &points).map_or("-", |(state, _)| state.as_str())
             });
             assert_eq!(states.join(" "), expected, "{periods}");
         }

@@ -1,6 +1,8 @@
-//! Reports what enters and leaves the attention list, and queues heartbeats.
+//! Sends an alert when a problem appears in or disappears from the attention list, which `quorate status` shows. Also queues
+//! heartbeats for external monitors.
 //!
-//! What was reported is in the state, so a new leader neither repeats a problem nor misses its end. It only starts the waits again.
+//! Reported problems are stored in the state, so a new leader neither repeats an alert nor misses a resolution. Only the waiting
+//! periods restart.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -14,38 +16,39 @@ use quorate_services::records::{Changes, Record, Resource as _};
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 
-/// Each look asks every node and reads every row.
+/// The interval between checks. Each check queries every node and reads every row.
 const EVERY_MS: u64 = 10_000;
-/// A problem is reported once it was seen this often.
+/// A problem is reported once this many checks have found it.
 const SIGHTINGS: u32 = 3;
-/// It has ended once it was not seen for this long.
+/// A problem is resolved once it has been absent for this long.
 const QUIET_MS: u64 = 25_000;
-/// One that returns within this time has to stay away as long.
+/// A resolved problem that returns within this time is flapping. It must then be absent for this long to be resolved again.
 const FLAPPING_MS: u64 = 15 * 60_000;
 /// A reported problem gets a lower severity after it was seen with that severity this often in a row. Its next outage is then reported again.
 const MILDER_SIGHTINGS: u32 = 12;
 const HEARTBEAT_MS: u64 = 55_000;
 
-/// The controller.
+/// The controller that sends alerts and heartbeats.
 #[derive(Default)]
 pub struct Alerts {
     seen: BTreeMap<String, Seen>,
-    looked_ms: Option<u64>,
+    last_check_ms: Option<u64>,
     heartbeat_ms: Option<u64>,
 }
 
+/// The recent observations of one problem.
 #[derive(Default)]
 struct Seen {
     sightings: u32,
     last_ms: u64,
-    /// Its end was reported.
+    /// Whether the problem was reported as resolved.
     has_ended: bool,
     is_flapping: bool,
-    /// How often it was seen with a higher severity than the reported one, since that last changed.
+    /// How many checks have found a higher severity than the reported severity, since that was last updated.
     worse: u32,
-    /// How often in a row it was seen with the reported severity or a lower one.
+    /// How many consecutive checks have found at most the reported severity.
     not_worse: u32,
-    /// How often in a row it was seen with a lower severity.
+    /// How many consecutive checks have found a lower severity.
     milder: u32,
 }
 
@@ -58,7 +61,7 @@ impl Seen {
         } else {
             0
         };
-        // A service in a crash loop is up in some of the sightings.
+        // A service in a crash loop is up during some checks, so a single better check does not reset the count.
         self.worse = if self.not_worse >= SIGHTINGS {
             0
         } else {
@@ -102,7 +105,7 @@ impl Controller for Alerts {
             return Step::waiting_for(Wake::Table);
         }
         let (now_ms, mut commands) = (observed.uptime_ms, Vec::new());
-        // Without recipients, what was reported is forgotten.
+        // Without recipients, treat the list as empty, so that reported problems are cleared.
         if let Some(items) = observed.attention.or(to.is_empty().then(Vec::new)) {
             let present = items
                 .iter()
@@ -143,9 +146,9 @@ impl Controller for Alerts {
 
 impl Alerts {
     fn observe<'a>(&mut self, present: impl Iterator<Item = &'a String>, now_ms: u64) {
-        // Another node has led meanwhile.
+        // A long gap means that another node was the leader meanwhile, so the observations are stale.
         if self
-            .looked_ms
+            .last_check_ms
             .replace(now_ms)
             .is_some_and(|last| now_ms - last > 6 * EVERY_MS)
         {
@@ -227,7 +230,7 @@ impl Alerts {
         {
             return (!changes.is_empty()).then(|| changes.into_command());
         }
-        // What is due with the next look goes with this message.
+        // Problems that would be reported at the next check are included in this message.
         let due = present
             .into_iter()
             .filter(|(id, _)| sightings(id) + 1 >= SIGHTINGS)

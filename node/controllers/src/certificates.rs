@@ -1,6 +1,7 @@
 //! Issues and renews the certificates of load balancers, from the cluster's CA or an ACME directory.
 //!
-//! Only the backoff is in memory; a pause that the directory asks for is stored. An order that is lost with a leader is placed again by the next.
+//! Only the retry backoff is kept in memory. A delay that the ACME server requests is stored in the state. If a leader fails
+//! during an order, the next leader places the order again.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use quorate_services::security;
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
-/// Certificates age while the table stays the same.
+/// The interval between scans. Certificates become due for renewal without any change to the table.
 const RESCAN_MS: u64 = 600_000;
 /// The pause after a failure grows fourfold up to an hour, which stays within Let's Encrypt's limit on failed validations. It then grows by
 /// an eighth up to a day, because Let's Encrypt blocks a name after about a thousand failures in a row.
@@ -34,10 +35,10 @@ const CHALLENGE_PORT: u16 = 80;
 const NO_RECORDS: &str = "With a wildcard, each name needs its validation record in a public hosted zone of this cluster.";
 const FAILURE_MAX_CHARS: usize = 500;
 
-/// The controller.
+/// The controller that issues and renews certificates.
 #[derive(Default)]
 pub struct Certificates {
-    /// By certificate: the uptime at which to try again, and the pause before that.
+    /// For each failed certificate: the uptime at which to retry, and the length of the current pause.
     failed: BTreeMap<String, (u64, u64)>,
     /// The directory and its roots at the last pass, and whether a listener could answer challenges. A change resets the backoff.
     setup: (Option<String>, Option<String>, bool),
@@ -46,13 +47,13 @@ pub struct Certificates {
 /// The result of a call for a certificate.
 #[derive(Clone)]
 pub enum Progress {
-    /// The directory has taken the order.
+    /// The ACME server has accepted the order.
     Placed {
-        /// Of the order.
+        /// The order's URL.
         url: String,
-        /// Of the account's key.
+        /// The thumbprint of the ACME account's key.
         thumbprint: String,
-        /// Of its http-01 challenges.
+        /// The tokens of the order's http-01 challenges.
         tokens: Vec<String>,
         /// Each name with the TXT value of its dns-01 challenge.
         dns_values: Vec<(String, String)>,
@@ -61,7 +62,7 @@ pub enum Progress {
     Issued(String, PrivateKey),
     /// A key for the cluster's CA to certify.
     Key(PrivateKey),
-    /// Why, and the pause in milliseconds that the directory asked for.
+    /// The reason for the failure, and any delay in milliseconds that the ACME server requested.
     Failed(String, Option<u64>),
 }
 
@@ -111,11 +112,15 @@ impl Controller for Certificates {
                 continue;
             }
             if order.directory.is_some() && has_wildcard(&order.names) && !order.uses_dns {
-                // Without a pause, so that it goes on as soon as the records are there.
-                let is_said = Record::<Certificate>::get(cx.state, &order.id)
+                // Do not back off, so that the order proceeds as soon as the records exist.
+                let is_recorded = Record::<Certificate>::get(cx.state, &order.id)
                     .is_some_and(|it| it.data.failure.as_deref() == Some(NO_RECORDS));
-                step.commands
-                    .extend(order.fail(cx.state, NO_RECORDS).ok().filter(|_| !is_said));
+                step.commands.extend(
+                    order
+                        .fail(cx.state, NO_RECORDS)
+                        .ok()
+                        .filter(|_| !is_recorded),
+                );
             } else if order.directory.is_some() {
                 step.calls.push(Call::PlaceOrder(order));
             } else if order.key_algorithm.is_some() {
@@ -148,7 +153,8 @@ impl Certificates {
         step: &mut Step,
     ) {
         let result = match progress {
-            // A validation that is bound to fail would count against the CA's limit. A router may map port 80 to another.
+            // Fail early, because a failed validation counts against the CA's rate limit. Any HTTP listener will do, since a
+            // router may forward port 80 to another port.
             Progress::Placed { tokens, .. }
                 if !tokens.is_empty()
                     && !Record::<Listener>::list(cx.state, "")
@@ -184,7 +190,7 @@ impl Certificates {
             .extend(self.or_failure(cx, order, result, uptime_ms));
     }
 
-    /// The command, or the one that records its failure.
+    /// Returns the command in `result`. On an error, backs off and returns a command that records the failure.
     fn or_failure(
         &mut self,
         cx: &Context<'_>,
@@ -221,7 +227,8 @@ fn has_wildcard(names: &[String]) -> bool {
     names.iter().any(|name| name.starts_with('*'))
 }
 
-/// A failure within a pause is the same one, delivered again because its command was not committed.
+/// The next backoff. A failure during a pause does not lengthen it: that is the previous failure, redelivered because its command
+/// was not committed.
 fn next_pause_ms(last: Option<(u64, u64)>, uptime_ms: u64) -> u64 {
     match last {
         None => RETRY_FIRST_MS,
@@ -238,29 +245,29 @@ fn next_pause_ms(last: Option<(u64, u64)>, uptime_ms: u64) -> u64 {
 pub struct AcmeDirectory {
     /// The URL of its directory.
     pub url: String,
-    /// PEM roots to verify it with, in place of the machine's.
+    /// PEM root certificates for verifying the server, in place of the system's roots.
     pub roots: Option<String>,
 }
 
-/// A certificate that is pending, has passed two thirds of its life, or is of a CA that was rotated.
+/// A certificate that must be issued: it is pending, has passed two thirds of its lifetime, or was signed by a CA that has been rotated.
 #[derive(Clone)]
 pub struct Order {
     /// The id of its row.
     pub id: String,
     /// Its DNS names.
     pub names: Vec<String>,
-    /// `None`: the cluster's CA issues it.
+    /// The ACME server, or `None` if the cluster's CA issues the certificate.
     pub directory: Option<AcmeDirectory>,
-    /// As ACM names it; `None`: P-256.
+    /// The key algorithm, as ACM names it. `None` means P-256.
     pub key_algorithm: Option<String>,
-    /// The directory takes no order for it before this time.
+    /// The time until which the ACME server has rate-limited this certificate.
     pub not_before: Option<Millis>,
-    /// It is validated by dns-01, and not by http-01.
+    /// Whether validation uses dns-01 instead of http-01.
     pub uses_dns: bool,
 }
 
 impl Order {
-    /// All that are due.
+    /// The orders for all certificates that are due.
     #[must_use]
     pub fn due(state: &State, now: Millis) -> Vec<Self> {
         let order = |record: Record<Certificate>| {
@@ -330,7 +337,7 @@ impl Order {
         })
     }
 
-    /// Issues it from the cluster's CA.
+    /// Issues the certificate from the cluster's CA.
     pub fn renew(
         &self,
         state: &State,
@@ -342,7 +349,7 @@ impl Order {
         })
     }
 
-    /// Records why it was not issued.
+    /// Records why the certificate was not issued.
     pub fn fail(&self, state: &State, why: &str) -> Result<Command, Exception> {
         self.fail_until(state, why, None)
     }
@@ -370,7 +377,7 @@ impl Order {
         self.change_with(state, Vec::new(), edit)
     }
 
-    /// Also replaces its TXT values.
+    /// Builds a command that edits the certificate's row and replaces its dns-01 TXT values.
     fn change_with(
         &self,
         state: &State,

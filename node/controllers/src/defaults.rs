@@ -1,11 +1,11 @@
-//! Creates what every account has, once the state's version allows it.
+//! Creates the default resources that every account has, once the state version supports them.
 
 use quorate_core::{IdGenerator, StateVersion};
 use quorate_services::{Context, defaults};
 
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
 
-/// The controller.
+/// The controller that creates the default resources.
 pub struct Defaults;
 
 impl Controller for Defaults {

@@ -1,4 +1,4 @@
-//! Sends each recipient its messages, one at a time and the oldest first, and repeats those that fail.
+//! Delivers queued notifications and retries failures. Each recipient gets one message at a time, oldest first.
 
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::table::{Row, RowKey};
@@ -12,22 +12,24 @@ use quorate_services::records::{Changes, Record, Resource as _};
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
-/// The pause doubles from a second up to this.
+/// The longest pause between retries. The pause starts at one second and doubles.
 const PAUSE_MAX_MS: u64 = 60_000;
-/// About a day. Counting attempts and not time, a wrong clock or a stopped cluster loses no message.
+/// A message is dropped after this many failures, which takes about a day. Attempts are counted instead of time, so a wrong clock
+/// or a stopped cluster loses no message.
 const FAILURES_MAX: u32 = 1440;
-/// A recipient that fails keeps this many of its newest messages, and bytes, so that it cannot fill the queue for the others.
+/// The (message count, bytes) retained for a failing recipient, so that it cannot fill the shared queue. The newest messages are kept.
 const KEPT_MAX: (usize, usize) = (1000, 8 << 20);
-/// It keeps less while the queue is this full.
+/// From this queue usage on, the smaller limit `KEPT_IF_CROWDED` applies.
 const CROWDED_PERCENT: usize = 75;
 const KEPT_IF_CROWDED: (usize, usize) = (20, 1 << 20);
-/// Alarms are never refused. When they have filled the queue this far, a slow recipient counts as failing.
+/// From this queue usage on, a slow recipient counts as failing. Usage can exceed 100% because alarms are never rejected.
 const OVERFULL_PERCENT: usize = 150;
-/// That applies after this many failures in a row.
+/// A recipient counts as failing after this many consecutive failures.
 const OUTAGE_FAILURES: u64 = 10;
-/// The oldest so many can be overtaken, which limits the requests to an endpoint that fails on everything.
+/// How many of a recipient's oldest messages later messages may overtake. This limits the requests to an endpoint that always fails.
 const OVERTAKEN_MAX: usize = 10;
-/// About half an hour, after which the message itself may be why its recipient seems to be down.
+/// After this many failures, about half an hour, later messages may overtake. The message itself may be why the recipient appears
+/// to be down.
 const BLOCKING_FAILURES: u32 = 35;
 const DELETES_MAX: usize = 500;
 const REASON_CHARS_MAX: usize = 400;
@@ -35,18 +37,18 @@ const REASON_CHARS_MAX: usize = 400;
 /// The result of an attempt. The texts are reasons for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The recipient has it.
+    /// The recipient accepted the message.
     Delivered,
-    /// It is repeated, and later messages wait.
+    /// The message will be retried, and later messages wait for it.
     Unavailable(String),
-    /// It is repeated, and later messages go ahead.
+    /// The message will be retried, and later messages may overtake it.
     Failed(String),
-    /// The recipient will never take it.
+    /// The recipient rejected the message permanently.
     Refused(String),
 }
 
 impl Outcome {
-    /// By the status of a response, or why there was none.
+    /// Classifies an HTTP status, or the error that prevented a response.
     #[must_use]
     pub fn of_http(result: Result<u16, String>) -> Self {
         let answered = |status| format!("the endpoint answered {status}");
@@ -63,7 +65,7 @@ impl Outcome {
     }
 }
 
-/// The controller.
+/// The controller that delivers notifications.
 pub struct Deliveries;
 
 impl Controller for Deliveries {
@@ -170,7 +172,7 @@ fn attempt(cx: &Context<'_>, recipient: Record<Recipient>, waiting: &[&Row], ste
         .take(OVERTAKEN_MAX + 1)
         .filter_map(|row| Record::<Delivery>::of(row))
     {
-        // A longer wait was set by a wrong clock.
+        // A longer wait can only come from a wrong clock, and is ignored.
         if let wait_ms @ 1..=PAUSE_MAX_MS = delivery.data.retry_at.since_ms(cx.wall) {
             step.again_after_ms = Some(step.again_after_ms.map_or(wait_ms, |ms| ms.min(wait_ms)));
             if delivery.data.can_be_overtaken {
@@ -228,7 +230,7 @@ fn record(cx: &Context<'_>, id: &str, outcome: Outcome) -> Option<Command> {
                 (status.dropped, status.dropped_at) = (status.dropped + 1, Some(cx.now));
                 changes.delete(&delivery);
             } else {
-                // The end of a problem must not be reported before its beginning.
+                // Alerts stay in order, so that a resolution never arrives before its problem.
                 let can_be_overtaken = (matches!(outcome, Outcome::Failed(_))
                     || failures >= BLOCKING_FAILURES)
                     && !id.starts_with(ALERTS);

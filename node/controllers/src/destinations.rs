@@ -11,16 +11,16 @@ use quorate_services::volumes::off_site::OffSite;
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
-/// Between two passes, and the shortest pause before the same work is done again.
+/// The interval between passes, and the shortest pause before any work is repeated.
 const AGAIN_MS: u64 = 3000;
 const DIRECTORY_EVERY_MS: u64 = 30_000;
-/// Providers charge for each request.
+/// Buckets are listed rarely, because providers charge for each request.
 const BUCKET_EVERY_MS: u64 = 600_000;
 
 /// What the leader does at a destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Compares the destination of this name with the lists of backups.
+    /// Lists the named destination, and compares its content with the recorded backups.
     List(String),
     /// Sends the off-site backup.
     SendOffSite,
@@ -35,16 +35,16 @@ impl Work {
     }
 }
 
-/// The controller.
+/// The controller that schedules work at backup destinations.
 #[derive(Default)]
 pub struct Destinations {
-    /// The uptime at which each work last ended, by its key.
+    /// The uptime at which each kind of work last finished, by [`Work::key`].
     ended_at_ms: BTreeMap<String, u64>,
 }
 
 impl Controller for Destinations {
     const NAME: &'static str = "destinations";
-    /// A restored cluster lists its destinations at once. Only the off-site backup waits for full trust.
+    /// A restored cluster lists its destinations at once. Only the off-site backup waits for [`ClockTrust::Full`].
     const CLOCK: ClockTrust = ClockTrust::Jumped;
     const GATHER_MS: u64 = 1000;
     const CALLS_MAX: usize = 8;

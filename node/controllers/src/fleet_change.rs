@@ -1,4 +1,4 @@
-//! One atomic command of a roll or of managed scaling.
+//! Collects the row changes, commands and events of one step of a roll or of managed scaling into a single atomic command.
 
 use quorate_core::Command;
 use quorate_core::events::FleetEvent;

@@ -1,6 +1,7 @@
-//! Applies lifecycle policies, and collects the records of layers and blobs that nothing uses. Each node then removes its own files.
+//! Applies the registry's lifecycle policies, and garbage-collects the records of unused layers and blobs. Each node then removes
+//! its own files.
 //!
-//! The state machine refuses to delete a row that another has come to refer to, so a concurrent push loses nothing.
+//! The state machine rejects the deletion of a row that another row references, so a concurrent push loses nothing.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -19,20 +20,20 @@ use quorate_services::records::{Changes, Record};
 use super::schedules::Attempt;
 use super::{ClockTrust, Controller, Observations, Step, Wake};
 
-/// A layer outlasts its last image this long: a push may have found it present, and a pull or a backup may be reading it.
+/// How long an unused layer is retained. A push may have skipped it because it exists, and a pull or a backup may be reading it.
 const UNUSED_KEPT_MS: u64 = 3_600_000;
-/// Images age, and their users go, without a change to the table.
+/// The interval between passes. Images can age or become unused without any change to the table.
 const AGAIN_MS: u64 = 60_000;
 /// After a restore, nothing expires for this long. The state may not know the deployments that use an image.
 const AFTER_RESTORE_MS: u64 = 86_400_000;
-/// In one pass.
+/// The maximum number of commands in one pass.
 const COMMANDS_MAX: usize = 2000;
 /// A pass expires no further image once it has deleted this many images and tags.
 const EXPIRED_ROWS_MAX: usize = 400;
-/// In the audit log.
+/// The principal that the audit log shows for expired images.
 const PRINCIPAL: &str = "lifecycle-policy";
 
-/// See the module.
+/// The controller that expires images and collects unused layers and blobs.
 pub struct Images;
 
 impl Controller for Images {
@@ -81,7 +82,7 @@ fn command(change: impl FnOnce(&mut Changes)) -> Command {
     changes.into_command()
 }
 
-/// The step has one command, so that the audit log has exactly the images that went.
+/// Deletes expired images. It uses a single command, so that the audit log lists exactly the images that were deleted.
 fn expire(cx: &Context<'_>) -> Option<Step> {
     let usage = LazyCell::new(|| Usage::of(cx));
     let (mut changes, mut attempts, mut names) = (Changes::default(), Vec::new(), BTreeSet::new());
@@ -131,6 +132,7 @@ fn expire(cx: &Context<'_>) -> Option<Step> {
     })
 }
 
+/// Schedules an unused layer for deletion, cancels that if the layer is used again, or deletes the layer when it is due.
 fn collect(cx: &Context<'_>, mut layer: Record<Layer>) -> Option<Command> {
     let is_used = cx.state.table().referrer(&layer.key).is_some();
     layer.data.collect_at = match (is_used, layer.data.collect_at) {

@@ -1,10 +1,17 @@
-//! What the leader does by itself. Each [`Controller`] is a pure function from the state, the time and observations to a [`Step`].
+//! The leader's background control loops. Each [`Controller`] is a pure function from the state, the time and observations to a
+//! [`Step`]. Start reading at that trait; [`defaults`] is its smallest implementation.
 //!
-//! The server has one runner for all of them. It waits for leadership, checks the clock, gathers observations, proposes commands, makes outside
-//! calls, and sleeps until a change or the next due time. The simulation drives the same runner.
+//! The server's **runner** drives every controller. It waits for leadership, checks the clock, gathers observations, proposes
+//! commands, makes external calls, and sleeps until a change or the next due time. The simulation uses the same runner.
 //!
-//! A command expects the versions of what it was decided on, so a new leader continues where the old one stopped and repeats no step. What a
-//! controller keeps in memory may be lost without harm.
+//! Each command is conditional on the versions of the rows that it was based on. A new leader therefore continues without
+//! repeating a step. A controller's in-memory state can be lost safely.
+//!
+//! # Terms
+//! - A **pass** is one call of [`Controller::reconcile`].
+//! - The **table** is the generic part of the replicated state, which stores resources as rows.
+//! - A **drill** and a **standby** are modes of a restored cluster in which it must not interfere with the original cluster.
+//! - A **seeded bug** (`is_seeded`) is a deliberate fault that a test enables, to prove that the checkers detect it.
 
 pub mod alarms;
 pub mod alerts;
@@ -30,25 +37,25 @@ use quorate_core::{Command, IdGenerator, Liveness};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_services::Context;
 
-/// One of the leader's loops.
+/// A control loop that runs on the leader.
 pub trait Controller: Send + 'static {
-    /// The label of its metrics.
+    /// The controller's name in metric labels.
     const NAME: &'static str;
-    /// It does not run while the clock is trusted less.
+    /// The minimum trust in the wall clock that the controller needs in order to run.
     const CLOCK: ClockTrust;
-    /// How long changes gather before they wake it.
+    /// How long the runner batches changes before it wakes the controller.
     const GATHER_MS: u64;
-    /// Outside calls in flight. It has to ask again for a call beyond that.
+    /// The maximum number of external calls in flight. Further calls are dropped, and the controller must request them again.
     const CALLS_MAX: usize = 0;
-    /// Whether it runs in a drill, and in a restored cluster on standby. The runner makes no [outward](Call::is_outward) call there in any case.
+    /// Whether the controller runs in a drill or on standby. The runner never makes [outward](Call::is_outward) calls in those modes.
     const RUNS_ON_STANDBY: bool = true;
 
-    /// What it has to observe. [`reconcile`](Self::reconcile) follows, with the same state.
+    /// Returns the observations that the controller needs. The runner then calls [`reconcile`](Self::reconcile) with the same state.
     fn query(&mut self, _cx: &Context<'_>, _uptime_ms: u64) -> Query {
         Query::default()
     }
 
-    /// Decides. The context's caller has no rights.
+    /// Decides what to do next. The caller in `cx` has no permissions.
     fn reconcile(
         &mut self,
         cx: &Context<'_>,
@@ -57,14 +64,14 @@ pub trait Controller: Send + 'static {
     ) -> Step;
 }
 
-/// How far the leader's wall clock may decide what is due.
+/// How much the leader's wall clock can be trusted to decide what is due, from least to most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClockTrust {
-    /// It has just jumped, ahead or back.
+    /// The clock has just jumped forward or back.
     Jumped,
     /// This node has just become the leader.
     New,
-    /// Neither, for ten seconds.
+    /// There has been no clock jump and no leader change for ten seconds.
     #[default]
     Full,
 }
@@ -72,9 +79,9 @@ pub enum ClockTrust {
 /// What a controller needs to know that is not in the state.
 #[derive(Default)]
 pub struct Query {
-    /// When each instance was last heard.
+    /// Requests the age of each instance's last heartbeat.
     pub liveness: bool,
-    /// The list of `quorate status`.
+    /// Requests the list of problems that `quorate status` shows.
     pub attention: bool,
     /// Samples of metrics, from every node.
     pub series: Vec<SeriesRange>,
@@ -85,54 +92,54 @@ pub struct Query {
 /// The answers to a [`Query`], and what the runner knows.
 #[derive(Default)]
 pub struct Observations {
-    /// By the monotonic clock, since the runner started.
+    /// The time since the runner started, by the monotonic clock.
     pub uptime_ms: u64,
-    /// At least [`Controller::CLOCK`].
+    /// The current trust in the wall clock, which is at least [`Controller::CLOCK`].
     pub clock: ClockTrust,
-    /// If it was asked for.
+    /// The instances' heartbeat ages, if requested.
     pub liveness: Option<Liveness>,
-    /// If it was asked for, and could be made.
+    /// The list of problems, if it was requested and could be built.
     pub attention: Option<Vec<quorate_services::attention::Item>>,
-    /// One from each node that answered.
+    /// The metric samples from each node that answered.
     pub series: Vec<NodeReply>,
-    /// If they were asked for. The error is the oldest cursor that this node can serve.
+    /// The events, if requested. If some are no longer retained, the error is the oldest cursor that this node can serve.
     pub events: Option<Result<EventBatch, Point>>,
-    /// The calls that have ended since the last pass. If its commands are not committed, the next pass gets them again.
+    /// The calls that have finished since the last pass. If this pass's commands are not committed, the next pass receives these results again.
     pub finished: Vec<Finished>,
 }
 
 /// Some of the events after a cursor.
 pub struct EventBatch {
-    /// In order.
+    /// The events with their cursors, in order.
     pub events: Vec<(Point, Event)>,
-    /// The cursor after these, and after later entries without events.
+    /// The cursor for the next read. It also skips later entries that have no events.
     pub next: Point,
 }
 
 /// What a controller has decided.
 #[derive(Default)]
 pub struct Step {
-    /// Proposed in order.
+    /// The commands to propose, in order.
     pub commands: Vec<Command>,
-    /// Made once every command is committed, unless a call with the same key is in flight.
+    /// The external calls to make once every command is committed. A call is skipped if another with the same key is in flight.
     pub calls: Vec<Call>,
-    /// Written to the audit log once every command is committed.
+    /// The audit log records to write once every command is committed.
     pub attempts: Vec<schedules::Attempt>,
-    /// When it is due again, whatever changes.
+    /// The delay after which the controller runs again, even if nothing changes.
     pub again_after_ms: Option<u64>,
-    /// The changes that make it due earlier. A finished call always does.
+    /// The changes that wake the controller earlier. A finished call always wakes it.
     pub wake: Wake,
 }
 
-/// A kind of change.
+/// Which state changes wake a controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wake {
-    /// None.
+    /// No change wakes the controller.
     #[default]
     Never,
-    /// Of a service.
+    /// A change to a service.
     Services,
-    /// Of the generic table.
+    /// A change to the generic table.
     Table,
     /// Any log entry.
     Always,
@@ -146,7 +153,7 @@ impl Step {
         }
     }
 
-    /// With `commands`, and due again after `ms`.
+    /// A step that proposes `commands` and runs the controller again after `ms`.
     fn periodic(commands: Vec<Command>, ms: u64) -> Self {
         Self {
             commands,
@@ -156,15 +163,15 @@ impl Step {
     }
 }
 
-/// A request to something outside the cluster. A leader may repeat one that another leader has made.
+/// A request to something outside the cluster. A new leader may repeat a call that the previous leader made.
 pub enum Call {
-    /// To an API destination.
+    /// Sends an HTTP request to an API destination.
     Http(schedules::HttpCall),
-    /// To the operator's program or URL.
+    /// Asks the operator's program or URL to create or destroy a machine.
     Provider(machines::ProviderCall),
     /// Places an order at an ACME directory.
     PlaceOrder(certificates::Order),
-    /// Has its challenges validated, and fetches the certificate. The text is the order's URL.
+    /// Has an order's challenges validated, and fetches the certificate. The string is the order's URL.
     FinishOrder(certificates::Order, String),
     /// Generates a key for a certificate of the cluster's CA, off the controllers' thread.
     GenerateKey(certificates::Order),
@@ -188,7 +195,7 @@ impl Call {
         )
     }
 
-    /// The id of the row that it is made for.
+    /// The key that deduplicates calls in flight. It is usually the id of the row that the call is for.
     #[must_use]
     pub fn key(&self) -> &str {
         match self {
@@ -214,11 +221,11 @@ pub enum Finished {
     Http(String, Result<u16, String>),
     /// Success means that the provider has accepted the request.
     Provider(machines::ProviderCall, Result<(), String>),
-    /// Of any of the calls for a certificate.
+    /// The result of `PlaceOrder`, `FinishOrder` or `GenerateKey`.
     Certificate(certificates::Order, certificates::Progress),
-    /// With the id of the delivery.
+    /// The delivery's id and outcome.
     Delivery(String, deliveries::Outcome),
-    /// `None` if the machine could not generate it.
+    /// The new signing key, or `None` if it could not be generated.
     SigningKey(Option<quorate_pki::PrivateKey>),
     /// The work has committed its own results, because they can fill many log entries.
     Destination(destinations::Work),

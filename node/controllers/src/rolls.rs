@@ -1,4 +1,5 @@
-//! The steps of a roll. It takes a cluster's instances in the order of zone and id, and each goes through
+//! Performs a roll, which drains each instance of a cluster in turn and runs a maintenance hook on it. Instances are ordered by
+//! zone and id, and each goes through these phases:
 //!
 //! ```text
 //! [MOVING_VOLUMES ->] DRAINING -> RUNNING_HOOK -> RETURNING -> RESTORING
@@ -18,7 +19,7 @@ use quorate_services::volumes::start::Order;
 use crate::fleet_change::FleetChange;
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
 
-/// The controller.
+/// The controller that advances rolls.
 pub struct Rolls;
 
 impl Controller for Rolls {
@@ -49,7 +50,7 @@ impl Controller for Rolls {
 }
 
 enum Progress {
-    /// For what.
+    /// The phase continues. The text says what it is waiting for.
     Waiting(String),
     Next(Phase),
     Done,
@@ -59,7 +60,7 @@ enum Progress {
     },
 }
 
-/// Begins instances of one zone, and returns whether any are left.
+/// Starts on more instances, all in one zone. Returns whether any instances were still waiting for their turn.
 fn begin_more(roll: &mut Roll, cx: &Context<'_>, step: &mut FleetChange) -> bool {
     let remaining = roll.remaining(cx.state);
     let busy = if is_seeded(Bug::RollTooWide) {
@@ -171,7 +172,7 @@ fn check(roll: &Roll, cx: &Context<'_>, member: &mut Member, step: &mut FleetCha
     }
 }
 
-/// One move at a time, and then the drain.
+/// Moves the instance's sticky volumes away one at a time, then starts the drain.
 fn move_volumes(
     cx: &Context<'_>,
     instance: &Instance,
@@ -227,7 +228,7 @@ fn is_down(cx: &Context<'_>, key: &ServiceKey) -> bool {
         && !cx.state.live_tasks_of(key).any(|task| is_healthy(cx, task))
 }
 
-/// The next step, if there is one. After a failure or a stop no instance is begun, and those that are begun go on to their end.
+/// Returns the roll's next command, if any. After a failure or a stop, no further instance starts, but the instances in progress finish.
 fn advance(cx: &Context<'_>, mut record: Record<Roll>) -> Option<Command> {
     let (before, roll) = (record.data.clone(), &mut record.data);
     let mut step = FleetChange::new(&roll.cluster, None);

@@ -1,6 +1,6 @@
-//! Turns ECS's events into runs of the rules that they match.
+//! Matches ECS events against EventBridge rules, and queues a run for each matching target.
 //!
-//! The cursor of the last event that was looked at is written with the runs, so each event is queued once, whichever node leads.
+//! The event cursor is committed together with the runs, so each event is queued exactly once, even across leader changes.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +20,17 @@ use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 
 /// While no event matches, the cursor is replicated this often, so that the next leader still has the events after it.
 const SAVE_AFTER_MS: u64 = 10_000;
-/// A command ends after about this much input.
+/// The approximate limit on the size of the runs that one command queues.
 const COMMAND_BYTES: usize = 128 << 10;
 
-/// The controller.
+/// The controller that matches events against rules.
 #[derive(Default)]
 pub struct Rules {
-    /// Events up to here have matched nothing, or are queued. The replicated cursor may be further.
+    /// The cursor up to which this node has processed events. The replicated cursor may be further ahead.
     done: Option<Point>,
-    /// The uptime at which the first event passed that the replicated cursor does not cover.
+    /// The uptime at which the first event after the replicated cursor was processed.
     unsaved_since_ms: Option<u64>,
-    /// For the table's revision, so that rules are not parsed for each log entry.
+    /// The parsed rules, cached by table revision so that they are not parsed for each log entry.
     matcher: Option<(u64, Option<Matcher>)>,
 }
 
@@ -120,7 +120,7 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// `None` if there is no such rule.
+    /// Parses the rules of `state`. Returns `None` if no enabled rule has a pattern.
     #[must_use]
     pub fn of(state: &State) -> Option<Self> {
         let with_pattern = |rule: Record<Rule>| {
@@ -143,7 +143,7 @@ impl Matcher {
         }
     }
 
-    /// No event up to here is still to be matched.
+    /// The cursor after which events still need to be matched.
     #[must_use]
     pub fn start(&self) -> Point {
         let oldest = self
@@ -154,7 +154,8 @@ impl Matcher {
         oldest.map_or(self.saved(), |oldest| oldest.max(self.saved()))
     }
 
-    /// Queues the runs for `events`, which lie between `from` and `until`, or for the first of them. `None` if no rule matches, unless `must_save`.
+    /// Queues the runs for `events`, which lie between `from` and `until`. Stops early at the command size limit. Returns `None`
+    /// if no rule matches, unless `must_save` is set.
     #[must_use]
     pub fn decide<'a>(
         &self,
@@ -176,7 +177,7 @@ impl Matcher {
         'events: {
             for (point, event) in events {
                 let shown = render(cx.arn_scope, point, event);
-                // A rule that matched the tasks that it starts would never stop.
+                // Ignore tasks that the rule itself started, which would cause an endless loop.
                 let matching = self.rules.iter().filter(|(rule, pattern)| {
                     point.index > rule.data.since_index
                         && pattern.matches(&shown)

@@ -5,12 +5,12 @@ use quorate_services::Context;
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 
-/// Silence and deadlines are a matter of time, not of changes.
+/// The interval between periodic passes. Heartbeats and deadlines expire without any state change.
 const TICK_MS: u64 = 500;
-/// Commands of one pass. The next pass finds the rest.
+/// The maximum number of commands in one pass. The next pass handles the rest.
 const COMMANDS_MAX: usize = 256;
 
-/// The controller.
+/// The controller that reconciles ECS services and tasks.
 #[derive(Default)]
 pub struct Services {
     next_tick_ms: u64,
@@ -19,9 +19,9 @@ pub struct Services {
 
 impl Controller for Services {
     const NAME: &'static str = "services";
-    /// It uses the state's clock and the monotonic one.
+    /// This controller uses only the state's time and the monotonic clock, so wall-clock jumps do not matter.
     const CLOCK: ClockTrust = ClockTrust::Jumped;
-    /// The tasks of a service change together.
+    /// A service's tasks tend to change together, so changes are batched briefly.
     const GATHER_MS: u64 = 20;
 
     /// Checking for silence visits every instance, so it is not done for each change.
@@ -66,11 +66,12 @@ impl Controller for Services {
     }
 }
 
-/// The last time that most instances were silent together. They come back one by one, and the slowest must not be lost as soon as the
-/// others have returned. So silence counts from the end of such an outage, as it does from an election.
+/// The latest period in which most instances were disconnected. Instances reconnect one by one, and the slowest must not be
+/// declared lost as soon as the others return. So heartbeat timeouts restart at the end of such an outage, as they do after an
+/// election.
 #[derive(Default)]
 struct Outage {
-    /// Both are uptimes in milliseconds.
+    /// The start of the current outage. This field and `ended` are uptimes in milliseconds.
     began: Option<u64>,
     ended: Option<u64>,
 }
@@ -84,7 +85,7 @@ impl Outage {
         now: u64,
     ) -> Liveness {
         let since_ms = |at: u64| now - at;
-        // Agents that move to another node are all disconnected for a moment.
+        // Ignore short outages: agents that move to another node are all disconnected briefly.
         let is_long =
             |began| since_ms(began) >= policy.silent_after_ms.min(policy.lost_after_ms / 2);
         match (silence, self.began) {
@@ -109,7 +110,7 @@ impl Outage {
     }
 }
 
-/// Steps hold whole tasks, so only their numbers are logged. The service's events name them.
+/// Logs a command. Tasks are large, so only their counts are logged. The service's events name the tasks.
 fn log_decision(command: &Command) {
     match command {
         Command::StepService(step) => tracing::info!(
@@ -117,12 +118,12 @@ fn log_decision(command: &Command) {
             started = step.start.len(),
             stopped = step.stop.len(),
             turns = ?step.turns,
-            "service step"
+            "reconciling a service"
         ),
         Command::PlaceTasks(step) => tracing::info!(
             cluster = %step.cluster,
             placed = step.tasks.len(),
-            "waiting tasks"
+            "placing waiting tasks"
         ),
         other => tracing::info!(command = ?other, "reconciliation"),
     }
@@ -135,7 +136,7 @@ mod tests {
     #[test]
     fn silence_counts_from_the_end_of_a_long_outage() {
         let (policy, mut outage) = (Policy::default(), Outage::default());
-        let mut office_s = |at_s: u64, is_silent: bool| {
+        let mut leading_s = |at_s: u64, is_silent: bool| {
             let heard = Liveness {
                 office_ms: 1000 * at_s,
                 ..Liveness::default()
@@ -146,8 +147,8 @@ mod tests {
             });
             outage.limit(heard, silence, &policy, 1000 * at_s).office_ms / 1000
         };
-        assert_eq!([office_s(100, true), office_s(102, false)], [100, 102]);
-        assert_eq!([office_s(200, true), office_s(300, false)], [200, 0]);
-        assert_eq!(office_s(330, false), 30);
+        assert_eq!([leading_s(100, true), leading_s(102, false)], [100, 102]);
+        assert_eq!([leading_s(200, true), leading_s(300, false)], [200, 0]);
+        assert_eq!(leading_s(330, false), 30);
     }
 }

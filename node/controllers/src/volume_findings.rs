@@ -1,4 +1,4 @@
-//! Records what a step of a volume job has found out about its repositories.
+//! Records an agent's findings during a volume job: damaged and intact backups, skipped files, and verification results.
 
 use quorate_core::Millis;
 use quorate_services::records::Record;

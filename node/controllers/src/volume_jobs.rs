@@ -1,9 +1,10 @@
 //! Takes the backups, restores and moves of sticky volumes through their phases.
 //!
-//! One writer: tasks are held off a volume from before they are stopped until one atomic command makes the new copy current. A failure before that
-//! only lifts the hold. After it, the old copy comes back only if no container has had the new one.
+//! A volume never has two writers. The job puts a hold on the volume, which keeps new tasks off it, and then stops its tasks. One
+//! atomic command, the switch, makes the new copy current and lifts the hold. A failure before the switch only lifts the hold.
+//! After the switch, the job rolls back to the old copy only if no container has mounted the new copy.
 //!
-//! The old copy is marked as superseded on its machine before that command, so no restored state can start a task on the old copy.
+//! Before the switch, the old copy is marked as superseded on its machine, so that a restored state cannot start a task on it.
 
 use quorate_core::command::{Transfer, VolumeAction, VolumeChange};
 use quorate_core::ids::InstanceId;
@@ -21,20 +22,20 @@ use quorate_services::volumes::users::Users;
 
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
 
-/// How long an agent may be away: while tasks run, and while they are stopped.
+/// How long an agent may be disconnected. The first limit applies while tasks run, and the second while they are stopped.
 const ABSENCE_MAX_MS: [u64; 2] = [60_000, 20_000];
-/// For each phase during which no task runs.
+/// The timeout of each phase during which no task runs.
 const OUTAGE_MAX_MS: u64 = 600_000;
 const PLACEMENT_MAX_MS: u64 = 30_000;
 const FAILED_STARTS_MAX: usize = 2;
 const STOP_REASON: &str = "Its sticky volume is being backed up, restored or moved.";
 
-/// The controller.
+/// The controller that advances volume jobs.
 pub struct VolumeJobs;
 
 impl Controller for VolumeJobs {
     const NAME: &'static str = "volume-jobs";
-    /// A new leader must not prolong an outage. Only timeouts wait for full trust.
+    /// A new leader continues at once, so as not to prolong an outage. Only timeouts wait for [`ClockTrust::Full`].
     const CLOCK: ClockTrust = ClockTrust::Jumped;
     const GATHER_MS: u64 = 100;
 
@@ -63,10 +64,10 @@ impl Controller for VolumeJobs {
 struct Pass<'a> {
     cx: &'a Context<'a>,
     has_timeouts: bool,
-    /// As it is stored, and as it will be.
+    /// The job as it is stored. `job` is the updated copy.
     record: Record<Job>,
     job: Job,
-    /// In the order of the job's. They are read only when a phase ends.
+    /// The rows of the job's volumes, in the job's order. They are read only when a phase ends.
     volumes: Vec<Record<Volume>>,
     changes: Changes,
     commands: Vec<Command>,
@@ -132,7 +133,7 @@ impl<'a> Pass<'a> {
         );
     }
 
-    /// `None` while the phase goes on.
+    /// Returns the phase's result, or `None` while it is still running.
     fn check(&mut self, phase: Phase) -> Result<Option<Vec<Saved>>, String> {
         if std::mem::take(&mut self.job.is_cancelled) {
             return Err("it was cancelled".to_owned());
@@ -161,7 +162,8 @@ impl<'a> Pass<'a> {
         Ok(is_done.then(Vec::new))
     }
 
-    /// An operator's call may have been decided before the job began.
+    /// Checks that the current copies are those that the job expects. An operator's call that was decided before the job began
+    /// may have changed them.
     fn check_copies(&self) -> Result<(), String> {
         let (state, job) = (self.cx.state, &self.job);
         for volume in &job.volumes {
@@ -177,7 +179,9 @@ impl<'a> Pass<'a> {
             if state.current_copy(&job.cluster, name) != expected
                 || job.is_holding && holder.is_some_and(|it| !it.sticky_volumes[name].is_held)
             {
-                return Err(format!("{name} has got another current copy meanwhile"));
+                return Err(format!(
+                    "another copy of {name} became the current copy during the job"
+                ));
             }
             if job.kind == JobKind::Recover
                 && job.switched_after.is_none()
@@ -212,7 +216,7 @@ impl<'a> Pass<'a> {
                 .runtime_outage
                 .as_ref()
                 .map_or(instance.connection_changed_at, |outage| outage.since);
-            // The last load goes on without the source.
+            // The final load no longer needs the source instance.
             let is_needed = !(phase == Phase::Loading && job.is_holding && job.target != Some(id));
             if is_needed
                 && self.has_timeouts
@@ -225,7 +229,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Returns whether all are known to have stopped.
+    /// Stops the tasks that mount the job's volumes. Returns whether all are known to have stopped.
     fn stop_tasks(&mut self) -> bool {
         let (state, mut have_stopped) = (self.cx.state, true);
         for name in self.job.volumes.iter().map(|it| &it.copy_name) {
@@ -249,7 +253,7 @@ impl<'a> Pass<'a> {
         have_stopped
     }
 
-    /// Those that were given the new copies, stopped or not.
+    /// The tasks that were assigned the new copies, including stopped tasks.
     fn new_tasks(&self) -> Vec<&'a Task> {
         let (state, job) = (self.cx.state, &self.job);
         let Some(target) = job.target.and_then(|id| state.instance(&id)) else {
@@ -296,7 +300,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Whether a container may have written to the new copies. The state's record outlasts the tasks.
+    /// Whether a container may have written to the new copies. The volume's `is_untouched` flag covers tasks that are no longer in the state.
     fn may_have_written(&self) -> bool {
         let is_touched = |volume: &JobVolume| {
             self.cx
@@ -311,7 +315,7 @@ impl<'a> Pass<'a> {
                 .any(|task| task.containers.iter().any(|it| !it.runtime_id.is_empty()))
     }
 
-    /// Takes the result of a phase. It fails if the next cannot begin.
+    /// Records the result of a phase. Fails if the next phase cannot begin.
     fn complete(
         &mut self,
         phase: Phase,
@@ -391,7 +395,7 @@ impl<'a> Pass<'a> {
             remove_lost_files(self.cx.state, row, &lost, &mut self.changes);
             let is_own = row.data.repository_at(volume.repository)
                 == row.data.own_repository(&me, &volume.policy.destination);
-            // The lost snapshot of a forgotten backup may come back.
+            // Keep the list of forgotten backups while files are missing, because a missing snapshot may reappear.
             if lost.is_empty() {
                 row.data.forgotten.retain(|(destination, id)| {
                     *destination != volume.policy.destination
@@ -411,10 +415,12 @@ impl<'a> Pass<'a> {
     fn fail(&mut self, phase: Phase, why: &str) {
         let text = match (&self.job.backup, phase) {
             (Some(id), Phase::Pruning) if self.job.kind == JobKind::Delete => {
-                format!("backup {id} is off the list, but its data was not deleted: {why}")
+                format!(
+                    "backup {id} was removed from the list, but its data was not deleted: {why}"
+                )
             }
             (_, Phase::Pruning) => format!(
-                "all else is done, but unused data was not deleted from the repository: {why}"
+                "the job's other steps succeeded, but unused data was not deleted from the repository: {why}"
             ),
             (Some(id), _) if self.missing_backups().contains(id) => format!(
                 "backup {id} of {} is missing; choose another with --backup, or put its files back at the destination",
@@ -424,7 +430,7 @@ impl<'a> Pass<'a> {
             (None, _) => why.to_owned(),
         };
 
-        // The next backup prunes again.
+        // A pruning failure does not fail a move, because the next backup prunes again.
         if phase != Phase::Pruning || self.job.kind != JobKind::Move {
             self.job.failure.get_or_insert(text);
         }
@@ -457,7 +463,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Their ids, in the repositories that the job uses.
+    /// The ids of the backups that are missing from the job's repositories.
     fn missing_backups(&self) -> Vec<String> {
         let mut ids = Vec::new();
         for (row, volume) in self.volumes.iter().zip(&self.job.volumes) {
@@ -472,8 +478,8 @@ impl<'a> Pass<'a> {
 
     fn enter_next(&mut self) {
         (self.job.at, self.job.since) = (self.job.at + 1, self.cx.wall);
-        // Pruning would delete the data of a backup that is being copied back, or fail.
-        // The hourly retries of a failed backup would then expire the missing ones early.
+        // Skip pruning while backups are missing. It would fail, or delete the data of a backup that is being copied back. The
+        // hourly retries of a failed backup would then expire the missing backups early.
         if self.job.phase() == Some(Phase::Pruning) && !self.missing_backups().is_empty() {
             self.job.at += 1;
         }

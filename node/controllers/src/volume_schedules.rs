@@ -1,4 +1,5 @@
-//! Starts the backups, verifications and deletions of sticky volumes that are due, follows their labels, and adopts copies that are newer than a restored state.
+//! Starts the due backups, verifications and backup deletions of sticky volumes. It also applies changes to the volumes' labels,
+//! and adopts copies that are newer than a restored state.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +18,14 @@ use quorate_services::volumes::users::Users;
 
 use crate::{ClockTrust, Controller, Observations, Step};
 
-/// A volume gets a schedule by a deployment or by its first task, without a change to the table.
+/// The interval between passes. A deployment or a first task can give a volume a schedule without any change to the table.
 const AGAIN_MS: u64 = 10_000;
 
-/// An original cluster that still runs has this long after a take-over to show itself, before any of its backups is deleted.
+/// After a restored cluster takes over, the original's backups are not deleted for this long. This leaves time to notice an
+/// original that is still running.
 const TAKE_OVER_GRACE_MS: u64 = 7 * 86_400_000;
 
-/// The controller.
+/// The controller that starts scheduled volume jobs.
 pub struct VolumeSchedules;
 
 impl Controller for VolumeSchedules {
@@ -63,7 +65,8 @@ impl Controller for VolumeSchedules {
     }
 }
 
-/// A restored state can have a task that has yet to start with an outdated copy. Its agent would wait for the choice of a copy, and that choice for the task's end.
+/// Stops tasks that a restored state would start on an outdated copy. This avoids a deadlock: the agent waits until a copy is
+/// chosen, and no copy can be chosen until the task ends.
 fn stop_waiting_tasks(cx: &Context<'_>) -> Vec<Command> {
     let mut stops = Vec::new();
     for holder in cx.state.instances().filter(|it| !it.awaits_volume_report) {
@@ -154,7 +157,7 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
     })
 }
 
-/// An agent copies one volume at a time, so this is the one that has waited longest.
+/// Starts the job that has waited longest on `holder`. An agent copies only one volume at a time.
 fn start(
     cx: &Context<'_>,
     holder: &Instance,
@@ -190,7 +193,7 @@ fn start(
             JobKind::Verify => {
                 (row.data.verify_from, row.data.verify_failure) = (Some(cx.wall), why);
             }
-            // The next backup expires them again.
+            // Clear the expiry marks. The next backup sets them again.
             _ => row
                 .data
                 .backups
@@ -202,7 +205,7 @@ fn start(
     Some(changes.into_command())
 }
 
-/// The settings of a deleted cluster's volumes.
+/// Removes the settings of volumes whose cluster was deleted.
 fn remove_orphans(cx: &Context<'_>) -> Option<Command> {
     let has_cluster = |id: &str| {
         id.split('/')
@@ -224,7 +227,7 @@ fn remove_orphans(cx: &Context<'_>) -> Option<Command> {
         if row.data.forgotten_through == quorate_core::Millis(0) {
             changes.get_or_insert_default().delete(&row);
         } else if row.data.reset() {
-            // A destination may still have the forgotten backups, which the next cluster of that name must not get.
+            // Keep the row: a destination may still have the forgotten backups, and a new cluster of the same name must not inherit them.
             changes.get_or_insert_default().put(&row);
         }
     }

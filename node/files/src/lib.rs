@@ -1,7 +1,7 @@
 //! Replaces files atomically, so that a reader or a crash finds either the old content or the new.
 //!
-//! The content goes to a temporary file, whose name begins with a dot and ends in `.tmp`, and that file is renamed. Raft's storage does not use this
-//! crate, because the simulation replaces its file system.
+//! The content is written to a temporary file, called a draft, which is then renamed. A draft's name begins with a dot and ends
+//! in `.tmp`. Raft's storage does not use this crate, because the simulation replaces its file system.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
@@ -11,7 +11,7 @@ use std::path::Path;
 use tempfile::NamedTempFile;
 
 const PRIVATE: u32 = 0o600;
-/// The umask applies.
+/// The mode of ordinary files, before the umask is applied.
 const SHARED: u32 = 0o666;
 
 /// Replaces a file durably. Only this user may read the file.

@@ -1,6 +1,7 @@
 //! The cluster's CA in all its generations, and the certificates that it issues.
 //!
-//! A rotation adds a generation, which the one before it cross-signs. Whoever trusts only an older generation still verifies servers.
+//! Each rotation adds a generation, which the previous generation cross-signs. A client that trusts only an older generation can
+//! therefore still verify servers.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ const CROSS_SIGNED_MAX: usize = 5;
 const HOUR: Duration = Duration::from_secs(3600);
 /// Certificates are backdated and extended by this, so that a wrong clock does not stop Raft.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(24 * 3600);
-/// Long, because proxies serve it while the control plane is away.
+/// A load balancer's certificate is long-lived, because proxies keep serving it while the control plane is down.
 const BALANCER_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Whom a certificate is for.
@@ -72,7 +73,7 @@ impl Authority {
 pub struct Authorities {
     generations: Vec<Authority>,
     first_trusted: usize,
-    /// What follows every certificate in its chain.
+    /// The CA certificates that are appended to every issued certificate.
     chain: Chain,
 }
 
@@ -114,7 +115,7 @@ impl Authorities {
             .map(|(number, one)| (number, one.fingerprint.as_str()))
     }
 
-    /// The fingerprints alone.
+    /// The fingerprints of the trusted generations, newest first.
     #[must_use]
     pub fn trusted_fingerprints(&self) -> Vec<String> {
         self.trusted()
@@ -189,7 +190,7 @@ impl Authorities {
     }
 }
 
-/// Valid at any time, until the caller says otherwise.
+/// Certificate parameters with a random serial number. The validity period is practically unlimited until the caller sets it.
 fn params(common_name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();

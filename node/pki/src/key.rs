@@ -59,13 +59,13 @@ impl PrivateKey {
         seed
     }
 
-    /// Its public half.
+    /// The matching public key.
     #[must_use]
     pub fn public(&self) -> PublicKey {
         PublicKey(self.pair.der_bytes().to_vec(), self.pair.algorithm())
     }
 
-    /// A certificate that only shows the key, for a machine that has no other yet.
+    /// A self-signed certificate that only presents the key, for a machine that has no certificate from the CA yet.
     #[must_use]
     pub fn self_signed(&self) -> Chain {
         let certificate = CertificateParams::default().self_signed(&self.pair);
@@ -73,7 +73,7 @@ impl PrivateKey {
     }
 }
 
-/// A public key. Those of nodes and agents are P-256.
+/// A public key. Nodes and agents use P-256.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey(Vec<u8>, &'static SignatureAlgorithm);
 

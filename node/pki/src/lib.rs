@@ -1,6 +1,9 @@
 //! Machine identity: keys, the cluster's certificate authority, mutual TLS on the peer port, and join tokens.
 //!
-//! A CA is identified by the fingerprint of its public key. Every chain carries its CA's certificate, so a machine stores only fingerprints.
+//! A CA is identified by the fingerprint of its public key. Every chain carries its CA's certificate, so a machine stores only
+//! fingerprints. Each rotation of the CA's key starts a new **generation**.
+//!
+//! Start reading at `authority.rs`, which issues certificates. `tls.rs` and `verify.rs` use and check them.
 
 mod authority;
 mod key;
@@ -29,7 +32,7 @@ pub use self::verify::{VerifyError, node_id, verify_client};
 pub use self::web::web_client_config;
 pub use message_signature::sign_message;
 
-/// A certificate, followed by those of its CAs.
+/// A leaf certificate, followed by its CA certificates.
 pub type Chain = Vec<rustls::pki_types::CertificateDer<'static>>;
 
 /// The DNS name in every node's certificate. Node N also has `nN.` in front of it.

@@ -1,18 +1,19 @@
-//! TLS settings of a listener for any client: the API and load balancers.
+//! TLS settings for the listeners that serve arbitrary clients: the API and load balancers.
 
 use std::sync::Arc;
 
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::{NamedGroup, ServerConfig, SupportedProtocolVersion};
 
-/// rustls would choose P-384 for most clients, at the cost of a round trip and 2 ms. So only a client with no other group gets it.
+/// Two server configurations, with and without P-384 key exchange. rustls would choose P-384 for most clients, which costs a
+/// round trip and 2 ms. So P-384 is enabled only for clients that offer no other supported group.
 pub struct ServerConfigs {
     without_p384: Arc<ServerConfig>,
     with_p384: Arc<ServerConfig>,
 }
 
 impl ServerConfigs {
-    /// `alpn` is in order of preference.
+    /// Builds both configurations. `alpn` lists the protocols in order of preference.
     ///
     /// # Panics
     /// If `versions` is empty.

@@ -7,7 +7,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::server_certificate::SystemRandom;
 
-/// `None` unless `key_der` is an RSA key in PKCS #8. The signature is deterministic; randomness only hides the key from timing.
+/// Signs `text`. Returns `None` unless `key_der` is an RSA key in PKCS #8. The signature is deterministic; randomness is used
+/// only for blinding against timing attacks.
 #[must_use]
 pub fn sign_message(key_der: &[u8], uses_sha256: bool, text: &str) -> Option<Vec<u8>> {
     let (scheme, digest) = if uses_sha256 {

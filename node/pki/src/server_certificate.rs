@@ -1,4 +1,4 @@
-//! Certificates that load balancers present: checked on import, and requested for new keys.
+//! Validates imported load balancer certificates, and generates keys and signing requests for new certificates.
 
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use rsa::pkcs8::EncodePrivateKey as _;
@@ -12,22 +12,22 @@ use x509_parser::public_key::PublicKey;
 
 use crate::{NODE_NAME, PrivateKey, provider};
 
-/// What a chain's first certificate says.
+/// The details of a chain's leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerCertificate {
     /// Its DNS names, or else its common name.
     pub names: Vec<String>,
     /// The subject's distinguished name.
     pub subject: String,
-    /// The issuer's.
+    /// The issuer's distinguished name.
     pub issuer: String,
-    /// In hex, with colons.
+    /// The serial number in hex, with colons.
     pub serial: String,
-    /// In epoch seconds.
+    /// The start of the validity period, in epoch seconds.
     pub not_before_s: i64,
-    /// In epoch seconds.
+    /// The end of the validity period, in epoch seconds.
     pub not_after_s: i64,
-    /// As ACM names it, such as `RSA_2048`.
+    /// The key algorithm as ACM names it, such as `RSA_2048`.
     pub key_algorithm: String,
     /// The chain in PEM, without anything else that the input held.
     pub chain_pem: Vec<String>,
@@ -36,15 +36,15 @@ pub struct ServerCertificate {
 /// Why a certificate cannot be served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// It is not PEM, or not X.509.
+    /// The certificate is not PEM, or not X.509.
     #[error("The certificate or its chain is not in PEM format.")]
     Certificate,
-    /// It is not PEM, is encrypted, or of a kind that rustls does not sign with.
+    /// The key is not PEM, is encrypted, or has a type that rustls cannot sign with.
     #[error(
         "The private key is not supported. Use an unencrypted PEM key: RSA of 2048 to 4096 bits, P-256 or P-384."
     )]
     Key,
-    /// They do not belong together.
+    /// The key does not match the certificate.
     #[error("The private key does not match the public key in the certificate.")]
     Mismatch,
 }
@@ -138,13 +138,13 @@ pub fn to_pem(certificate: &CertificateDer<'_>) -> String {
     )
 }
 
-/// Whether a certificate for this name could pass for that of a node.
+/// Whether a certificate for this name could be used to impersonate a node.
 #[must_use]
 pub fn is_reserved_name(name: &str) -> bool {
     name.rsplit('.').next() == NODE_NAME.rsplit('.').next()
 }
 
-/// The TLS library's generator, as the RSA library takes one.
+/// Adapts the TLS library's random number generator to the RSA library's traits.
 pub(crate) struct SystemRandom;
 
 impl TryRng for SystemRandom {
@@ -169,7 +169,7 @@ impl PrivateKey {
     /// The kinds of key that [`Self::generate`] makes, as ACM names them. The first is the default.
     pub const ALGORITHMS: [&str; 3] = ["EC_prime256v1", "EC_secp384r1", "RSA_2048"];
 
-    /// A new key for a load balancer. One for RSA can take seconds.
+    /// Generates a key for a load balancer. An RSA key can take seconds.
     #[must_use]
     pub fn generate(algorithm: &str) -> Option<Self> {
         let pair = match algorithm {

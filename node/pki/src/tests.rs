@@ -1,4 +1,4 @@
-//! Certificates across rotations and wrong clocks, and the text of tokens.
+//! Tests certificate verification across CA rotations and clock skew, and the parsing of join tokens.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;

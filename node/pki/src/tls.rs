@@ -24,7 +24,7 @@ use crate::key::PrivateKey;
 use crate::verify::verify_node;
 use crate::{Chain, NODE_NAME};
 
-/// A node that does not accept a connection within this is down.
+/// A node that does not accept a connection within this time is treated as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const UNTRUSTED: &str = "is not trusted";
@@ -38,7 +38,7 @@ const UNTRUSTED: &str = "is not trusted";
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         Arc::new(CryptoProvider {
-            // A client sends a key share for the first.
+            // The order matters: a client sends a key share for the first group.
             kx_groups: vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1],
             ..rustls::crypto::ring::default_provider()
         })
@@ -46,7 +46,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }
 
-/// Offers only X25519. A rustls server chooses P-384 whenever it is offered, and that was most of the cost of reconnecting a fleet.
+/// Offers only X25519. A rustls server chooses P-384 whenever it is offered, which would dominate the cost of reconnecting a fleet.
 fn peer_provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         kx_groups: vec![kx_group::X25519],
@@ -70,7 +70,7 @@ impl Credential {
         Self(Arc::new(CertifiedKey::new(chain, signer)))
     }
 
-    /// As rustls takes it.
+    /// The credential as a rustls certificate resolver.
     #[must_use]
     pub fn resolver(&self) -> Arc<SingleCertAndKey> {
         Arc::new(Arc::clone(&self.0).into())
@@ -104,10 +104,10 @@ pub enum Traffic {
     Bulk,
 }
 
-/// An ALPN name. The connection speaks HTTP/2, like the others.
+/// The ALPN name of bulk connections. They use HTTP/2, like all peer connections.
 pub const BULK_PROTOCOL: &[u8] = b"quorate-bulk";
 
-/// As [`connect`].
+/// Like [`connect`], for the given kind of traffic.
 pub async fn connect_for(
     traffic: Traffic,
     address: &str,
@@ -164,14 +164,15 @@ pub async fn handshake(
     })
 }
 
-/// Whether an error of [`connect`], as gRPC passes it on in text, means that the server's certificate was refused. Retrying does not help then.
+/// Whether the text of a [`connect`] error, as relayed by gRPC, means that the server's certificate was rejected. Retrying does
+/// not help then.
 #[must_use]
 pub fn is_untrusted(message: &str) -> bool {
     message.contains(UNTRUSTED)
 }
 
-/// The server side. It takes any client certificate whose key the client holds, so that a refusal can name its cause:
-/// the caller must pass the chain to [`verify_client`](crate::verify_client).
+/// The server configuration for the peer port. The handshake accepts any client certificate whose key the client holds, so that a
+/// later rejection can state its cause. The caller must pass the chain to [`verify_client`](crate::verify_client).
 #[must_use]
 pub fn peer_server_config(credential: &Credential) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider())

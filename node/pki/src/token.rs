@@ -1,6 +1,6 @@
 //! The text of a join token: `qrt1.ROLE.ID.SECRET.CA.EXPIRY.USES@ADDRESS,...`.
 //!
-//! Role, expiry and uses are for the token's holder to read. The cluster goes by its own record of the token.
+//! The role, expiry and number of uses are only informational. The cluster enforces the values in its own record of the token.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use std::str::FromStr;
 const PREFIX: &str = "qrt1";
 const BYTES_MAX: usize = 4096;
 
-/// What a token makes of a machine.
+/// The role in which a token lets a machine join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MachineRole {
     /// A member of the control plane.
@@ -20,7 +20,7 @@ pub enum MachineRole {
 /// Everything that a machine needs to join.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// What the machine becomes.
+    /// The role of the joining machine.
     pub role: MachineRole,
     /// 16 hexadecimal digits; not a secret.
     pub id: String,
@@ -28,7 +28,7 @@ pub struct JoinToken {
     pub secret: String,
     /// The fingerprint of the cluster's CA.
     pub authority: String,
-    /// Seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     pub expires_at_s: u64,
     /// How many machines it admits.
     pub uses: u32,
@@ -36,15 +36,15 @@ pub struct JoinToken {
     pub addresses: Vec<String>,
 }
 
-/// The text is not a token. It is not repeated, because it may hold a secret.
+/// The text is not a valid token. The error omits the text, because it may contain a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is not a complete join token; copy the whole line that `quorate init` or `quorate token create` printed"
+    "this is not a complete join token. A token is one word that starts with `qrt1.` and ends with a node's HOST:PORT. Copy it again from the output of `quorate init`, or create a new token with `quorate token create`"
 )]
 pub struct TokenError;
 
 impl JoinToken {
-    /// Whether `text` is meant to be a token of this kind.
+    /// Whether `text` starts with the prefix of a join token.
     #[must_use]
     pub fn resembles(text: &str) -> bool {
         text.trim_start().starts_with(PREFIX)

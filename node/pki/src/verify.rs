@@ -18,7 +18,7 @@ pub enum VerifyError {
     OtherAuthority,
     /// It is not valid at this machine's time.
     #[error(
-        "its certificate {0}: the clocks of the two machines differ by more than a day; set the wrong one"
+        "its certificate {0}: the clocks of the two machines differ by more than a day; correct the clock that is wrong"
     )]
     Clock(&'static str),
     /// Anything else.
@@ -83,7 +83,7 @@ pub(crate) fn verify_node(
     )?;
     let not_a_node = || {
         VerifyError::Invalid(
-            "it is not that of a peer port; check that this is not the API port".to_owned(),
+            "it is not a node's peer certificate; check that this is not the API port".to_owned(),
         )
     };
     node_id(certificate).map(drop).ok_or_else(not_a_node)

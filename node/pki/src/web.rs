@@ -1,4 +1,4 @@
-//! TLS to servers outside the cluster: the machine's CAs are trusted, and certificates with given thumbprints.
+//! TLS to servers outside the cluster. The client trusts the system's CAs, and any certificates pinned by thumbprint.
 
 use std::sync::{Arc, LazyLock};
 
@@ -18,7 +18,8 @@ static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
     roots
 });
 
-/// A thumbprint is the SHA-1 hash, in hex, of a certificate that the server sends: its own, or that of a CA above it.
+/// Builds the client configuration. A thumbprint is the SHA-1 hash, in hex, of the server's certificate or of a CA certificate in
+/// its chain.
 #[must_use]
 pub fn web_client_config(thumbprints: &[String]) -> ClientConfig {
     ClientConfig::builder_with_provider(provider())

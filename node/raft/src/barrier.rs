@@ -1,7 +1,8 @@
-//! Linearizable reads on any node: the leader's commit index, confirmed by a quorum, reached here.
+//! Read barriers, which make reads linearizable on any node. A read waits until this node has applied the leader's commit index,
+//! as confirmed by a quorum.
 //!
-//! All reads that wait at one moment share one confirmation; those that come while it is under way share the next. A confirmation serves only
-//! reads that began before it did, so each try carries an id of its own and an answer to an older try is not taken.
+//! All waiting reads share one confirmation. Reads that arrive during a confirmation wait for the next. A confirmation is valid
+//! only for reads that began before it, so each attempt has its own id, and responses to older attempts are ignored.
 
 use std::time::Duration;
 
@@ -18,9 +19,9 @@ use crate::state_machine::{Raft, View};
 use crate::storage::log_store::LogStore;
 use crate::transport::Calls;
 
-/// Reads that may wait here. More wait for a place, within their own deadlines.
+/// The capacity of the read queue. When the queue is full, a read waits for space until its deadline.
 const WAITING: usize = 8192;
-/// Pause after a try that failed at once.
+/// The pause after a failed confirmation.
 const TRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Why a read cannot be made linearizable.
@@ -32,7 +33,7 @@ pub enum BarrierError {
     /// Too many nodes are missing for a leader.
     #[error("too few nodes answer to elect a leader")]
     NoMajority,
-    /// It did, but this node did not catch up with it in time.
+    /// The leader confirmed its commit index, but this node did not apply up to that index in time.
     #[error("this node is behind and did not catch up in time")]
     Behind,
     /// This node's consensus has stopped.
@@ -42,14 +43,14 @@ pub enum BarrierError {
 
 type Waiting = oneshot::Sender<Result<u64, BarrierError>>;
 
-/// The way in for reads. Clones share one queue.
+/// The handle through which reads request a barrier. Clones share one queue.
 #[derive(Clone)]
 pub(crate) struct Barriers {
     queue: mpsc::Sender<Waiting>,
     view: View,
 }
 
-/// Makes the way in, and the work behind it, which runs until `stop`.
+/// Returns the handle and the background task that serves it. The task runs until `stop` is cancelled.
 pub(crate) fn barriers(
     confirm: Confirm,
     leadership: watch::Receiver<Leadership>,
@@ -72,7 +73,7 @@ pub(crate) fn barriers(
 }
 
 impl Barriers {
-    /// Waits until this node has applied all that was committed when the call began; gives the index of it.
+    /// Waits until this node has applied every entry that was committed when the call began. Returns that commit index.
     pub(crate) async fn pass(&self, deadline: Instant) -> Result<u64, BarrierError> {
         if is_seeded(Bug::LocalRead) {
             return Ok(*self.view.applied().borrow());
@@ -97,6 +98,7 @@ impl Barriers {
     }
 }
 
+/// The background task, which runs one confirmation at a time.
 struct Rounds {
     confirm: Confirm,
     leadership: watch::Receiver<Leadership>,
@@ -160,13 +162,13 @@ impl Rounds {
     }
 }
 
-/// Asks the leader, be it this node or another.
+/// Gets a confirmed commit index from the leader, which may be this node.
 pub(crate) struct Confirm {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) calls: Calls,
-    /// A try without an answer is made again after this long, with a new id. It takes up to three round trips: one to the leader, a heartbeat
-    /// that is in flight, and the next.
+    /// After this timeout, an attempt is retried with a new id. An attempt takes up to three round trips: the request to the
+    /// leader, the heartbeat that is in flight, and the next heartbeat.
     pub(crate) timeout: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! The one place that reads the wall clock. Elapsed time is `tokio::time`'s, which a test may pause.
+//! The only module that reads the wall clock. Elapsed time comes from `tokio::time`, which a test can pause.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,23 +6,23 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_core::Millis;
 
-/// A wall clock: the machine's, or one that a simulation sets. Clones are the same clock.
+/// A real or simulated wall clock. Clones read the same clock.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn Fn() -> Millis + Send + Sync>);
 
 impl Clock {
-    /// The machine's.
+    /// The machine's real clock.
     #[must_use]
     pub fn system() -> Self {
         Self::new(wall)
     }
 
-    /// One that shows what `read` says.
+    /// A clock that calls `read` to get the time.
     pub fn new(read: impl Fn() -> Millis + Send + Sync + 'static) -> Self {
         Self(Arc::new(read))
     }
 
-    /// What it shows now. It may jump, in either direction.
+    /// The current time. It may jump in either direction.
     #[must_use]
     pub fn wall(&self) -> Millis {
         (self.0)()
@@ -35,7 +35,7 @@ impl fmt::Debug for Clock {
     }
 }
 
-/// The machine's wall clock now, for what is never simulated. A clock set before 1970 counts as 1970.
+/// Reads the machine's wall clock, for code that is never simulated. A time before 1970 is returned as 1970.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "this is the one place")]
 pub fn wall() -> Millis {

@@ -21,63 +21,64 @@ use crate::transport::{Connect, WireVersions};
 
 /// Entries between two snapshots. A snapshot walks the whole state, so it has to be rare; replaying this many entries takes about a second.
 const SNAPSHOT_EVERY: u64 = 20_000;
-/// Entries kept behind a snapshot: a node that was away for a while is brought up from them, which is far cheaper than a snapshot.
+/// How many entries stay in the log although a snapshot covers them. A lagging node catches up from these entries, which is far
+/// cheaper than receiving a snapshot.
 const ENTRIES_KEPT: u64 = 50_000;
-/// A digest walks the whole state, which takes about a second of one processor for a hundred thousand tasks.
+/// The interval between digests. A digest reads the whole state, which takes about one CPU second for 100,000 tasks.
 const DIGEST_EVERY: Duration = Duration::from_secs(300);
-/// Entries of one append. It is cut by bytes as well, on disk and on the wire.
+/// The maximum number of entries in one append. Storage and transport also limit its size in bytes.
 const APPEND_ENTRIES: u64 = 1024;
-/// How long a node may take to check, read and install a snapshot after it has it all: seconds for each gigabyte, and a slow disk.
+/// The timeout for verifying, reading and installing a received snapshot. Each gigabyte takes seconds, and the disk may be slow.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The settings of consensus.
 #[derive(Clone, Debug)]
 pub struct ConsensusConfig {
-    /// This node; one of `members`. A directory of another node is refused.
+    /// This node's id, which must be in `members`. A data directory that belongs to another node is rejected.
     pub node: NodeId,
-    /// Part of the identity of a cluster that is founded; keeps clusters apart that use the same addresses one after the other.
+    /// Part of a new cluster's identity. It distinguishes successive clusters that use the same addresses.
     pub cluster_name: String,
     /// Whether the operator has asked for a new cluster, as `--init` does. Otherwise an empty disk may be that of an earlier founder.
     pub is_new_cluster: bool,
     /// Whether the operator has named this node's address. Otherwise a member does not move to a loopback address.
     pub is_address_explicit: bool,
-    /// What ARNs say here; nodes that found a cluster have to agree on it.
+    /// The region and account in ARNs. The founding nodes must agree on them.
     pub realm: ArnScope,
     /// The founding nodes, the same on each of them. An initialized node uses only its own addresses from it.
     pub members: Vec<Member>,
-    /// A directory of its own.
+    /// The data directory, which nothing else may use.
     pub directory: PathBuf,
-    /// What keeps the log.
+    /// The storage engine for the log.
     pub engine: EngineKind,
-    /// How often the leader shows that it is there.
+    /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// The election timeout, drawn from this range each time.
     pub election: Range<Duration>,
-    /// Goes into every backup as it is.
+    /// Settings that are copied unchanged into the header of every backup.
     pub backup_settings: String,
     /// Entries between two snapshots.
     pub snapshot_every: u64,
-    /// Entries kept behind a snapshot.
+    /// How many entries stay in the log although a snapshot covers them.
     pub entries_kept: u64,
-    /// How far back calls may look.
+    /// How much history is retained for queries about the past.
     pub history: HistoryLimits,
-    /// The log's disk limits, however few its entries.
+    /// Limits on the log's disk usage, which apply regardless of the number of entries.
     pub log_limits: LogLimits,
-    /// Where it runs.
+    /// The threads on which Raft runs.
     pub threads: Threads,
-    /// Its disk. sled keeps files of its own, whatever this says.
+    /// The file system. The sled engine always uses the real file system.
     pub files: Arc<dyn Files>,
-    /// Its wall clock.
+    /// The wall clock.
     pub clock: Clock,
-    /// How it reaches other nodes.
+    /// Opens connections to other nodes.
     pub connect: Connect,
-    /// Version of this program, for the record.
+    /// The version of this program, which is stored in the node's record.
     pub version: String,
     /// The newest version of the state that this program knows.
     pub knows: StateVersion,
-    /// The versions of the peer protocol that it supports.
+    /// The supported versions of the peer protocol.
     pub wire: WireVersions,
-    /// How much of the log's time lies between two digests of the state, which nodes compare.
+    /// The interval between the state digests that nodes compare, measured by the timestamps of log entries.
     pub digest_every: Duration,
 }
 
@@ -128,10 +129,11 @@ impl ConsensusConfig {
         }
     }
 
-    /// The same for openraft, which checks that the times fit each other.
+    /// Converts these settings to openraft's configuration, and validates it.
     ///
-    /// openraft's timers are off: `election` sends heartbeats and starts elections. What remains of its three times are the lease and the
-    /// deadlines of heartbeats and votes. It wants them in this order, so each gets as much of the lease as it may.
+    /// openraft's timers are off, because `election` sends heartbeats and starts elections. Its three time settings therefore
+    /// only determine the heartbeat deadline, the vote deadline and the lease. openraft requires them to increase in that order,
+    /// so each is set as close to the lease as possible.
     pub(crate) fn for_raft(&self, cluster: &str) -> Result<Arc<Config>, ConfigError> {
         let lease_ms = as_ms(self.timing().lease()).max(3);
         let config = Config {
@@ -165,7 +167,8 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// How long a node that shuts down waits for a change of voters to finish. Without a quorum it never would.
 pub(crate) const MEMBERSHIP_WAIT: Duration = Duration::from_secs(5);
 
-/// A leader that shuts down hands over first; the others would notice its absence by themselves, only later.
+/// How long a leader waits for a leadership transfer, as at shutdown. Without a transfer, the followers still elect a new leader,
+/// but later.
 pub(crate) const TRANSFER_WAIT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

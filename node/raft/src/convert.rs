@@ -1,5 +1,5 @@
-//! openraft's values to and from our own peer messages. Disk and wire hold only the messages, so an openraft release can change
-//! its types without changing either.
+//! Converts between openraft's types and Quorate's protobuf messages. Only the messages are stored and sent, so an openraft
+//! release can change its types without changing the disk or wire format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use crate::types::{
     Command, Entry, LogId, Member, Membership, NodeId, Payload, StoredMembership, Vote,
 };
 
-/// A peer message that does not say what it must.
+/// A peer message is malformed or incomplete.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConvertError {
-    #[error("decode a log entry")]
+    #[error("cannot decode a log entry")]
     Malformed { source: prost::DecodeError },
     #[error("a log entry lacks its log id")]
     NoLogId,
-    #[error("a membership names voters it does not describe")]
+    #[error("a membership lists voters that are not members")]
     Membership { source: MembershipError<NodeId> },
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn from_stored_membership(stored: &StoredMembership) -> peer::Effecti
     }
 }
 
-/// The positioned membership a message holds; a message without one means the empty membership of a new node.
+/// Converts a message to a membership and its log position. A missing membership becomes the empty membership of a new node.
 ///
 /// # Errors
 /// As [`to_membership`].
@@ -147,10 +147,10 @@ pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
     )
 }
 
-/// The entry that [`encode_entry`] made. A command shares `bytes`.
+/// Decodes the output of [`encode_entry`]. A command's payload references `bytes` without copying.
 ///
 /// # Errors
-/// If the bytes are no entry.
+/// If the bytes are not a valid entry.
 pub(crate) fn decode_entry(bytes: Bytes) -> Result<Entry, ConvertError> {
     let entry =
         peer::LogEntry::decode(bytes).map_err(|source| ConvertError::Malformed { source })?;

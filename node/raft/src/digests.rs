@@ -13,10 +13,10 @@ use quorate_core::{Millis, State, agreement};
 
 use crate::threads::Threads;
 
-/// Digests that a node remembers: a node that is behind by so many still finds out whether it is right.
+/// How many digests a node retains. A peer that lags by up to this many digests can still compare its state.
 const KEPT: usize = 8;
 
-/// This node's digests. Clones are the same.
+/// This node's recent digests. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Digests {
     every_ms: u64,
@@ -25,14 +25,14 @@ pub(crate) struct Digests {
 
 #[derive(Default)]
 struct Known {
-    /// The state at the last mark, until its digest is taken.
+    /// The state whose digest is due but not yet computed.
     waiting: Option<State>,
-    /// By the last entry in the state.
+    /// The computed digests, by applied index.
     taken: BTreeMap<u64, Digest>,
 }
 
 impl Digests {
-    /// To be taken once in so much of the log's time.
+    /// Schedules one digest per `span`, measured by the timestamps of log entries.
     pub(crate) fn every(span: Duration) -> Self {
         Self {
             every_ms: u64::try_from(span.as_millis()).map_or(u64::MAX, |span| span.max(1)),
@@ -40,7 +40,8 @@ impl Digests {
         }
     }
 
-    /// An entry of this time was applied to a state that had come to `before`, and made `state` of it.
+    /// Queues `state` for hashing if a digest is due. Called after each entry: `at` is the entry's time, and `before` is the
+    /// state's previous time.
     pub(crate) fn pass(&self, before: Millis, at: Millis, state: &State) {
         if agreement::is_mark(before, at, self.every_ms) {
             self.known.lock().waiting = Some(state.clone());
@@ -52,7 +53,7 @@ impl Digests {
         self.known.lock().taken.get(&index).copied()
     }
 
-    /// Takes the digest that waits to be taken, and gives the newest.
+    /// Computes the pending digest, if any. Returns the newest digest with its index.
     pub(crate) async fn newest(&self, threads: Threads) -> io::Result<Option<(u64, Digest)>> {
         let waiting = self.known.lock().waiting.take();
         if let Some(state) = waiting {
@@ -69,11 +70,11 @@ impl Digests {
     }
 }
 
-/// [`State::digest`], aside and at a pace that holds up no write.
+/// Computes [`State::digest`] on a blocking thread, throttled so that it does not delay writes.
 pub(crate) async fn take(state: State, threads: Threads) -> io::Result<Digest> {
     let taken = threads.spawn_blocking(move || {
         let mut hashing = Hashing::default();
-        snapshot::write(&state, &mut threads.pace().hold(&mut hashing))?;
+        snapshot::write(&state, &mut threads.throttle().hold(&mut hashing))?;
         Ok(hashing.finish())
     });
     taken.await?

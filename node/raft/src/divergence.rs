@@ -16,15 +16,15 @@ use crate::shared::Shared;
 use crate::start_error::StartError;
 use crate::storage::log_store::LogStore;
 
-/// The catalogue's entry that says that the state on this disk is wrong.
-const CATALOGUED: &str = "wrong-state";
+/// The catalogue key that marks this disk's state as diverged.
+const CATALOGUE_KEY: &str = "wrong-state";
 
 /// How often peers are asked for their digests until they answer: they may still be applying or computing.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Refuses a disk whose state was found to be wrong.
 pub(crate) fn check(log: &LogStore) -> Result<(), StartError> {
-    let found = log.catalogue_get(CATALOGUED);
+    let found = log.catalogue_get(CATALOGUE_KEY);
     found.map_or(Ok(()), |why| {
         let why = String::from_utf8_lossy(&why).into_owned();
         Err(StartError::WrongState(why))
@@ -34,10 +34,10 @@ pub(crate) fn check(log: &LogStore) -> Result<(), StartError> {
 /// The digests reported for one log index.
 struct Round {
     index: u64,
-    said: BTreeMap<NodeId, Digest>,
+    reported: BTreeMap<NodeId, Digest>,
     /// The nodes that need not be asked again.
     answered: BTreeSet<NodeId>,
-    /// What this node made of it last.
+    /// The result of the latest comparison.
     verdict: Verdict,
     is_over: bool,
 }
@@ -46,22 +46,22 @@ impl Round {
     fn begin(index: u64, me: NodeId, own: Digest) -> Self {
         Self {
             index,
-            said: BTreeMap::from([(me, own)]),
+            reported: BTreeMap::from([(me, own)]),
             answered: BTreeSet::from([me]),
             verdict: Verdict::Equal,
             is_over: false,
         }
     }
 
-    /// Asks on, and gives whether this node is wrong.
+    /// Queries the remaining nodes. Returns whether a majority contradicts this node's digest.
     async fn contradicts(&mut self, shared: &Shared) -> bool {
         let status = shared.status();
         self.ask(shared, &status.members).await;
         let mut members = status.members.iter();
         self.is_over = members.all(|member| self.answered.contains(&member.node));
-        let verdict = agreement::judge(&self.said, &status.voters);
+        let verdict = agreement::judge(&self.reported, &status.voters);
         if verdict != self.verdict {
-            log_verdict(self.index, &self.said, &verdict);
+            log_verdict(self.index, &self.reported, &verdict);
             self.verdict = verdict;
         }
         matches!(&self.verdict, Verdict::Wrong(nodes) if nodes.contains(&shared.me.node))
@@ -82,27 +82,27 @@ impl Round {
                 continue;
             };
             self.answered.insert(node);
-            // Another program may write the same state in other bytes.
+            // Another release may serialize the same state differently, so its digest is not comparable.
             if reply.version == shared.config.version
                 && let Ok(digest) = <[u8; 32]>::try_from(&reply.digest[..])
             {
-                self.said.insert(node, Digest(digest));
+                self.reported.insert(node, Digest(digest));
             }
         }
     }
 }
 
-fn log_verdict(index: u64, said: &BTreeMap<NodeId, Digest>, verdict: &Verdict) {
+fn log_verdict(index: u64, reported: &BTreeMap<NodeId, Digest>, verdict: &Verdict) {
     match verdict {
         Verdict::Equal => {}
         Verdict::Wrong(nodes) => tracing::error!(
             index,
             ?nodes,
-            "the state of these nodes is not that of the majority; they stop, and have to join again with empty disks under new ids"
+            "the state of these nodes differs from the majority's; they will stop, and must join again with empty disks and new ids"
         ),
         Verdict::Undecided => tracing::error!(
             index,
-            ?said,
+            said = ?reported,
             "nodes that applied the same entries have different states, and no state has a majority, so it is not known yet which is wrong"
         ),
     }
@@ -125,23 +125,23 @@ pub(crate) async fn compare(shared: &Shared) {
             other => other.insert(Round::begin(index, shared.me.node, own)),
         };
         if !round.is_over && round.contradicts(shared).await {
-            let reason = give_up(shared, index).await;
+            let reason = mark_diverged(shared, index).await;
             shared.stopped.send_replace(Some(reason));
             return;
         }
     }
 }
 
-/// Notes on disk that it is not to be used any more, and says why.
-async fn give_up(shared: &Shared, index: u64) -> StopReason {
+/// Marks the data directory as diverged, so that it is never used again. Returns the reason for stopping.
+async fn mark_diverged(shared: &Shared, index: u64) -> StopReason {
     let why = format!(
-        "after entry {index} the state of node {} was not that of the majority",
+        "after entry {index}, the state of node {} differed from that of the majority",
         shared.me.node
     );
     tracing::error!(%why, "this node's state has diverged; stopping");
     let note = Some(why.clone().into());
-    // The node stops either way; without the note it would have to be found out again.
-    if let Err(error) = shared.log.catalogue_put(CATALOGUED, note).await {
+    // The node stops even if this write fails. The divergence then has to be detected again after a restart.
+    if let Err(error) = shared.log.catalogue_put(CATALOGUE_KEY, note).await {
         tracing::error!(%error, "the disk could not be marked as diverged");
     }
     StopReason::WrongState(why)

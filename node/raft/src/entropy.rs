@@ -1,4 +1,4 @@
-//! The one place that draws entropy.
+//! The only module that reads randomness from the operating system.
 
 use quorate_core::IdGenerator;
 use rand::rngs::StdRng;

@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 use quorate_core::events::{Event, Point};
 use tokio::sync::watch;
 
-/// Events that are kept of the last ten minutes: a reader that was cut off is back by then. Most take a few hundred bytes that the state does not have
-/// any more.
+/// The maximum number of retained events. Events are retained for ten minutes, which gives a disconnected reader time to return.
+/// Most events hold a few hundred bytes that are no longer shared with the state.
 const KEPT_MAX: usize = 10_000;
 const KEPT_FOR_MS: u64 = 10 * 60 * 1000;
-/// Events that are kept however old they are.
+/// The number of newest events that are retained regardless of age.
 const KEPT_ALWAYS: usize = 1_000;
 /// The most events that a reader gets at once.
 const BATCH: usize = 256;
 
-/// An event and its place.
+/// An event and its position in the log.
 #[derive(Debug, PartialEq)]
 pub struct SequencedEvent {
     /// Its cursor.
@@ -31,20 +31,20 @@ pub struct SequencedEvent {
 /// Events after a cursor.
 #[derive(Debug, PartialEq)]
 pub struct EventBatch {
-    /// Events, some of them if there are many.
+    /// The next events, up to the batch limit.
     pub told: Vec<Arc<SequencedEvent>>,
-    /// The cursor after these, and after later entries without events.
+    /// The cursor for the next read. It also skips later entries that have no events.
     pub next: Point,
 }
 
-/// Events behind a point are no longer kept here, or never were.
+/// This node does not have all events after the requested cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// From here on all are kept.
+    /// The oldest cursor from which no events are missing.
     pub kept: Point,
 }
 
-/// The newest events. Clones are the same.
+/// A ring buffer of the newest events. Clones share the buffer.
 #[derive(Clone)]
 pub struct Events {
     ring: Arc<Mutex<Ring>>,
@@ -53,18 +53,18 @@ pub struct Events {
 }
 
 struct Ring {
-    told: VecDeque<Arc<SequencedEvent>>,
-    /// Every event after it is still kept.
+    events: VecDeque<Arc<SequencedEvent>>,
+    /// Every event after this cursor is still retained.
     kept: Point,
 }
 
 impl Ring {
     fn has_too_many(&self) -> bool {
-        let (Some(oldest), Some(newest)) = (self.told.front(), self.told.back()) else {
+        let (Some(oldest), Some(newest)) = (self.events.front(), self.events.back()) else {
             return false;
         };
         let age_ms = newest.event.at.since_ms(oldest.event.at);
-        self.told.len() > KEPT_MAX || self.told.len() > KEPT_ALWAYS && age_ms > KEPT_FOR_MS
+        self.events.len() > KEPT_MAX || self.events.len() > KEPT_ALWAYS && age_ms > KEPT_FOR_MS
     }
 }
 
@@ -74,7 +74,7 @@ impl Events {
         let kept = Point::after(index);
         Self {
             ring: Arc::new(Mutex::new(Ring {
-                told: VecDeque::new(),
+                events: VecDeque::new(),
                 kept,
             })),
             end: watch::Sender::new(kept),
@@ -93,12 +93,12 @@ impl Events {
     }
 
     /// Adds the events of the entries up to `index`.
-    pub(crate) fn publish(&self, told: Vec<Arc<SequencedEvent>>, index: u64) {
+    pub(crate) fn publish(&self, events: Vec<Arc<SequencedEvent>>, index: u64) {
         let mut gone = Vec::new();
         let mut ring = self.ring.lock();
-        ring.told.extend(told);
+        ring.events.extend(events);
         while ring.has_too_many()
-            && let Some(oldest) = ring.told.pop_front()
+            && let Some(oldest) = ring.events.pop_front()
         {
             ring.kept = oldest.point;
             gone.push(oldest);
@@ -112,7 +112,7 @@ impl Events {
     /// A snapshot up to `index` was installed; the events of its entries are unknown here.
     pub(crate) fn skip_to(&self, index: u64) {
         let mut ring = self.ring.lock();
-        ring.told.clear();
+        ring.events.clear();
         ring.kept = Point::after(index);
         drop(ring);
         self.end.send_replace(Point::after(index));
@@ -136,15 +136,15 @@ impl Events {
         if point < ring.kept {
             return Err(Gap { kept: ring.kept });
         }
-        let first = ring.told.partition_point(|told| told.point <= point);
-        let told: Vec<Arc<SequencedEvent>> =
-            ring.told.range(first..).take(BATCH).cloned().collect();
-        let next = match told.last() {
-            Some(last) if told.len() == BATCH => last.point,
+        let first = ring.events.partition_point(|event| event.point <= point);
+        let events: Vec<Arc<SequencedEvent>> =
+            ring.events.range(first..).take(BATCH).cloned().collect();
+        let next = match events.last() {
+            Some(last) if events.len() == BATCH => last.point,
             Some(last) => end.max(last.point),
             None => end.max(point),
         };
-        Ok(EventBatch { told, next })
+        Ok(EventBatch { told: events, next })
     }
 }
 
@@ -181,12 +181,12 @@ mod tests {
         );
     }
 
-    /// All places behind a point, batch by batch, and where to go on.
+    /// Reads all batches after `point`. Returns the events' cursors and the cursor for the next read.
     fn read(kept: &Events, mut point: Point) -> (Vec<Point>, Point) {
         let mut places = Vec::new();
         loop {
             let starting_after = kept.after(point).unwrap();
-            places.extend(starting_after.told.iter().map(|told| told.point));
+            places.extend(starting_after.told.iter().map(|event| event.point));
             if starting_after.next == point {
                 return (places, point);
             }

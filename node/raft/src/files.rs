@@ -1,5 +1,5 @@
-//! The disk as consensus uses it: a few directories of files that are written by position and synced. Production is [`Fs`], the file system of the
-//! machine; a simulation has one in memory that loses what was not synced. sled keeps its own files and knows nothing of this.
+//! The file system interface that Raft's storage uses. Production uses [`Fs`], the real file system. The simulation uses an
+//! in-memory implementation that loses unsynced data. sled manages its own files and bypasses this interface.
 //!
 //! The contract includes what survives a power cut. The content and the length of a file are durable after [`File::sync_data`]; before that, any part
 //! of the later writes may survive. A name (created, renamed, removed) is durable after [`Files::sync_dir`] of its directory. The operations block,
@@ -21,7 +21,7 @@ pub enum Open {
     Read,
     /// An existing file, to read and to write.
     ReadWrite,
-    /// A file to read and to write that begins empty, whether or not it was there.
+    /// Creates or truncates a file, for reading and writing.
     Create,
 }
 
@@ -37,59 +37,59 @@ pub struct Metadata {
 /// A file system. Errors are those of the system: a name that is absent is [`io::ErrorKind::NotFound`], a full disk is
 /// [`io::ErrorKind::StorageFull`]. After a failed write or sync it is unknown what the disk holds.
 pub trait Files: Debug + Send + Sync + 'static {
-    /// Creates a directory and those above it; an existing one is fine.
+    /// Creates a directory and its parents. Succeeds if the directory exists.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
 
     /// Opens a file.
     ///
     /// # Errors
-    /// As the system says; `NotFound` if it has to exist and does not.
+    /// Any I/O error, including `NotFound` if the file must exist and does not.
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>>;
 
     /// The whole content of a file.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// The names in a directory, sorted. A name that is not text cannot be one of ours and is left out.
+    /// The names in a directory, sorted. Names that are not UTF-8 are skipped, because Quorate never creates them.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
     /// The type and size of a path.
     ///
     /// # Errors
-    /// `NotFound` if it stands for nothing, or as the system says.
+    /// `NotFound` if the path does not exist, or another I/O error.
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
 
-    /// Gives a file another name in one step; a file that had that name is gone.
+    /// Renames a file atomically, replacing any file at `to`.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Unlinks a file. Open handles stay valid.
     ///
     /// # Errors
-    /// As the system says; `NotFound` if there is none.
+    /// `NotFound` if the file does not exist, or another I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
     /// Makes the names in a directory durable.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Locks the file at `path`, creating it if necessary; `None` if another process holds the lock. The lock is released when the value is dropped
     /// or the process ends; the file stays.
     ///
     /// # Errors
-    /// If the file cannot be created, or as the system says.
+    /// If creating or locking the file fails with an I/O error.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>>;
 
     /// The simulated duration of the operations since the last call. The log's writer waits that long before it reports a change as durable. It is
@@ -103,34 +103,35 @@ pub trait Files: Debug + Send + Sync + 'static {
     reason = "nobody asks whether a file is empty"
 )]
 pub trait File: Debug + Send + Sync + 'static {
-    /// Reads bytes from `offset` on into `buffer`; fewer than it holds only at the end of the file, none beyond it. An interrupted read goes on.
+    /// Reads from `offset` into `buffer`, and returns the number of bytes read. A short read happens only at the end of the file.
+    /// An interrupted read is retried.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Writes all of `bytes` at `offset`. A gap before it is filled with zeros.
     ///
     /// # Errors
-    /// As the system says; any part of it may have been written.
+    /// Any I/O error. Any part of `bytes` may have been written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Cuts the file, or fills it up with zeros, to this length.
+    /// Truncates the file to `len`, or extends it with zeros.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// How long the file is.
     ///
     /// # Errors
-    /// As the system says.
+    /// Any I/O error from the file system.
     fn len(&self) -> io::Result<u64>;
 
-    /// Makes the file's content and length durable. Its name is another matter: [`Files::sync_dir`].
+    /// Makes the file's content and length durable. To make its name durable, call [`Files::sync_dir`].
     ///
     /// # Errors
-    /// As the system says. Trying again proves nothing: the system may have forgotten what it could not write.
+    /// Any I/O error. A successful retry proves nothing, because the kernel may have discarded the data that it could not write.
     fn sync_data(&self) -> io::Result<()>;
 }
 
@@ -141,7 +142,7 @@ impl dyn File {
     /// Fills `buffer` with the bytes from `offset` on.
     ///
     /// # Errors
-    /// If the file ends before it is full, or as the system says.
+    /// `UnexpectedEof` if the file ends before `buffer` is full, or another I/O error.
     pub fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         if self.read_at(buffer, offset)? == buffer.len() {
             Ok(())
@@ -159,7 +160,7 @@ pub struct Sequential {
 }
 
 impl Sequential {
-    /// At the beginning of `file`.
+    /// Starts at the beginning of `file`.
     #[must_use]
     pub fn new(file: Box<dyn File>) -> Self {
         Self { file, position: 0 }
@@ -187,7 +188,7 @@ impl Write for Sequential {
         Ok(bytes.len())
     }
 
-    /// Nothing is held back here; what is durable is the file's business.
+    /// Does nothing, because writes are not buffered. Use [`File::sync_data`] for durability.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -211,7 +212,7 @@ impl Files for Fs {
                 options.write(true);
             }
             Open::Create => {
-                // Logs, snapshots and backups hold the environments of tasks.
+                // Only the owner may read: logs, snapshots and backups contain the environment variables of tasks.
                 options.write(true).create(true).truncate(true).mode(0o600);
             }
         }
@@ -303,7 +304,7 @@ impl File for fs::File {
     }
 }
 
-/// A lock of the system's on an open file: it goes with the file, however the process ends.
+/// An `flock` lock. The kernel releases it when the file is closed, even if the process crashes.
 #[derive(Debug)]
 struct Flock {
     _file: fs::File,

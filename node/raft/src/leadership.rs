@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::liveness::Contacts;
+use crate::liveness::Heartbeats;
 use crate::membership::Member;
 use crate::storage::log_store::StoreError;
 use crate::types::Types;
@@ -19,13 +19,13 @@ use crate::types::Types;
 pub struct Leadership {
     /// The term; there is at most one leader in each.
     pub term: u64,
-    /// Its leader, once known.
+    /// The term's leader, once known.
     pub leader: Option<Member>,
-    /// Whether that is this node.
+    /// Whether this node is the leader.
     pub is_me: bool,
 }
 
-/// Why consensus on this node is over.
+/// Why consensus has stopped on this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopReason {
     /// [`super::Consensus::shutdown`] was called.
@@ -34,18 +34,18 @@ pub enum StopReason {
     /// The disk failed, or the log holds what this program cannot apply.
     #[error("consensus failed: {0}")]
     Failed(String),
-    /// The cluster knows this node with another disk: voting with an empty one could undo what it promised before.
+    /// The cluster has recorded another disk, or more data, for this node. Voting could undo writes that the node acknowledged.
     #[error(
         "{0}. It must not vote, because its disk may lack data that it acknowledged. Restore the old data directory, or remove the node from the cluster and let the machine join under a new id, with an empty data directory: quorate node replace ID"
     )]
     Refused(String),
-    /// The node runs elsewhere, on the disk of which this one's is a copy.
+    /// This disk is a copy, and the original node runs elsewhere.
     #[error(
         "{0}. That node is unaffected. Give this machine an empty data directory and let it join as a new node: quorate node join"
     )]
     Copy(String),
     /// The other founding nodes have another region or account.
-    #[error("this node does not belong to the others: {0}")]
+    #[error("this node's settings do not match the other nodes: {0}")]
     OtherRealm(String),
     /// The leader lacks what this node knows to be committed.
     #[error(
@@ -55,10 +55,10 @@ pub enum StopReason {
     /// The node was removed from its cluster.
     #[error("{0}")]
     Removed(String),
-    /// The cluster's state has come to a version that this program does not know.
+    /// The cluster's state version is too new for this program.
     #[error("{0}: start this node with the program that the other nodes run")]
     Outdated(String),
-    /// The state of this node is not what the entries made of it elsewhere.
+    /// This node's state has diverged from the majority's.
     #[error(
         "{0}: its disk, its memory or its program is damaged. Move its data directory aside and let this machine join the cluster again \
          under a new id"
@@ -70,12 +70,13 @@ pub enum StopReason {
 type DiskFailure = watch::Receiver<Option<Arc<StoreError>>>;
 type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 
-/// Follows openraft until it stops or `stop` is given, and tells `leadership`, `contacts` and, at a failure, `stopped`.
+/// Publishes openraft's leader changes to `leadership` and `contacts`, and any failure to `stopped`. Runs until Raft stops or
+/// `stop` is cancelled.
 pub(crate) async fn follow(
     mut metrics: Metrics,
     mut disk: DiskFailure,
     leadership: watch::Sender<Leadership>,
-    contacts: Contacts,
+    heartbeats: Heartbeats,
     stopped: watch::Sender<Option<StopReason>>,
     stop: CancellationToken,
 ) {
@@ -89,7 +90,7 @@ pub(crate) async fn follow(
             report_end(&stopped, &why);
             return;
         }
-        publish(&leadership, &contacts, now);
+        publish(&leadership, &heartbeats, now);
         tokio::select! {
             () = stop.cancelled() => {
                 step_down(&leadership);
@@ -117,13 +118,13 @@ fn leadership_of(metrics: &RaftMetrics<Types>) -> Leadership {
     }
 }
 
-fn publish(leadership: &watch::Sender<Leadership>, contacts: &Contacts, now: Leadership) {
+fn publish(leadership: &watch::Sender<Leadership>, heartbeats: &Heartbeats, now: Leadership) {
     leadership.send_if_modified(|known| {
         if *known == now {
             return false;
         }
         if now.is_me && !(known.is_me && known.term == now.term) {
-            contacts.begin(now.term, Instant::now());
+            heartbeats.begin(now.term, Instant::now());
         }
         if now.leader != known.leader {
             metrics::counter!("quorate_leader_changes_total").increment(1);
@@ -151,7 +152,7 @@ fn step_down(leadership: &watch::Sender<Leadership>) {
     });
 }
 
-/// Sets why consensus stops, unless a reason is set already. Returns whether `reason` is the one that counts.
+/// Records why consensus stops, unless a reason is already recorded. Returns whether `reason` was recorded.
 pub(crate) fn stop_for(stopped: &watch::Sender<Option<StopReason>>, reason: StopReason) -> bool {
     stopped.send_if_modified(|first| first.is_none() && first.replace(reason).is_none())
 }
@@ -162,7 +163,7 @@ fn report_end(stopped: &watch::Sender<Option<StopReason>>, why: &str) {
     }
 }
 
-/// Waits until a leader other than the one in `known` is known, or this node's part in it changes.
+/// Waits until there is a leader, and either its identity or `is_me` differs from `known`.
 pub(crate) async fn other_leader(leadership: &mut watch::Receiver<Leadership>, known: &Leadership) {
     let is_other = |now: &Leadership| {
         now.leader.is_some() && (now.leader != known.leader || now.is_me != known.is_me)

@@ -1,6 +1,18 @@
 //! Raft consensus and its storage. This is the only crate that uses openraft and sled.
 //!
-//! [`start`] opens a node's data directory and joins its cluster. Commands go in through [`Consensus`] and come out committed and applied.
+//! [`start`] opens a node's data directory and joins its cluster. It returns a [`Consensus`], through which callers propose
+//! commands and read the state. Start reading at `node.rs`, then follow a write through `proposals.rs` and `state_machine.rs`.
+//!
+//! # Terms
+//! - A **founder** is one of the nodes that bootstrap a new cluster.
+//! - A **store id** is the random id of a data directory. It reveals that a node's disk was replaced.
+//! - A node's **watermarks** are its last vote and the end of its committed log.
+//! - The **guard file** records the node's identity and watermarks outside the log, to detect a log that has lost data.
+//! - The **catalogue** is a small key-value map that is stored with the log and is not replicated.
+//! - The **state version** determines which commands may be proposed. It rises once all nodes support the next version.
+//! - A **seeded bug** (`is_seeded`) is a deliberate fault that a test enables, to prove that the checkers detect it.
+//!
+//! # Modules
 //!
 //! | Module | Content |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! The handle on this node's consensus, and what it holds.
+//! [`Consensus`], the handle through which the server proposes commands and reads the replicated state.
 
 use std::io;
 use std::sync::Arc;
@@ -20,14 +20,14 @@ use crate::events::Events;
 use crate::leadership::{Leadership, StopReason, stop_for};
 use crate::membership::Member;
 use crate::membership::leaderless::Leaderless;
-use crate::proposals::{ProposeError, Proposed, Side};
+use crate::proposals::{Origin, ProposeError, Proposed};
 use crate::shared::Shared;
 use crate::state_machine::ChangeSet;
 use crate::status::Status;
 use crate::storage::disk::bytes_below;
 use crate::transport::{ChannelKind, Greeting, Handshake, MESSAGE_BYTES, RaftService, Wire};
 
-/// This node's part in the cluster. Clones are the same part.
+/// A handle to the running Raft node. Clones refer to the same node.
 #[derive(Clone)]
 pub struct Consensus {
     pub(crate) shared: Arc<Shared>,
@@ -52,7 +52,7 @@ impl Consensus {
         })
     }
 
-    /// Where Raft runs. Serve the peer listener there, so that calls cannot hold up what elections depend on.
+    /// Raft's runtime. Serve the peer listener on it, so that API calls cannot delay votes and heartbeats.
     #[must_use]
     pub fn runtime(&self) -> Handle {
         self.shared.threads.handle.clone()
@@ -70,14 +70,14 @@ impl Consensus {
         &self.shared.address.cluster
     }
 
-    /// What this node runs: the version of its program, and the newest version of the state that the program knows.
+    /// The version of this program, and the newest state version that it supports.
     #[must_use]
     pub fn program(&self) -> (&str, StateVersion) {
         let config = &self.shared.config;
         (&config.version, config.knows)
     }
 
-    /// When this node took up its part, by its own wall clock.
+    /// When this node started, by its own wall clock.
     #[must_use]
     pub fn started_at(&self) -> Millis {
         self.shared.started_at
@@ -90,7 +90,7 @@ impl Consensus {
         bytes_below(&*config.files, &config.directory)
     }
 
-    /// The cluster's time as this node would go on with it: its wall clock, unless that is behind.
+    /// The cluster's time, as this node would assign it to a new entry. It follows the wall clock unless that clock is behind.
     #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.shared.clock
@@ -113,7 +113,7 @@ impl Consensus {
         self.shared.config.threads.spawn_blocking(work).await
     }
 
-    /// The state as applied here. Cheap, and never in the way of `apply`.
+    /// This node's applied state. The call is cheap and never blocks `apply`.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
         self.shared.view.state()
@@ -135,7 +135,7 @@ impl Consensus {
         self.shared.view.applied()
     }
 
-    /// What entries touch, from now on. A reader that lags, or sees `replaced`, starts over from [`Consensus::state`].
+    /// Subscribes to the changes of future entries. A reader that lags, or sees `replaced`, must start over from [`Consensus::state`].
     #[must_use]
     pub fn changes(&self) -> broadcast::Receiver<Arc<ChangeSet>> {
         self.shared.view.changes()
@@ -153,7 +153,7 @@ impl Consensus {
         self.shared.leaderless.subscribe()
     }
 
-    /// Proposes what a caller of the API asked for, all in one entry, if this node leads.
+    /// Proposes an API caller's commands as part of a single entry. Fails unless this node is the leader.
     ///
     /// # Errors
     /// [`ProposeError`] says which of its cases leave the outcome unknown.
@@ -162,10 +162,10 @@ impl Consensus {
         items: Vec<Item>,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
-        self.propose_in(Side::Callers, items, deadline).await
+        self.propose_in(Origin::Callers, items, deadline).await
     }
 
-    /// The same for the controllers' commands, which have their own queue and so are admitted under any API load.
+    /// Proposes a controller's commands. They have their own queue, so they are admitted under any API load.
     ///
     /// # Errors
     /// As [`Consensus::propose`].
@@ -174,18 +174,18 @@ impl Consensus {
         items: Vec<Item>,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
-        self.propose_in(Side::Cluster, items, deadline).await
+        self.propose_in(Origin::Cluster, items, deadline).await
     }
 
     async fn propose_in(
         &self,
-        side: Side,
+        origin: Origin,
         items: Vec<Item>,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
         let needs = version::needed(&items);
         let items = items.iter().map(Item::encode).collect();
-        self.shared.propose(side, items, needs, deadline).await
+        self.shared.propose(origin, items, needs, deadline).await
     }
 
     /// Proposes the commands of agents and nodes through the leader, and retries with the same request ids after a leader change, until the deadline.
@@ -200,7 +200,7 @@ impl Consensus {
         self.shared.submitter.submit(items, deadline).await
     }
 
-    /// Waits until all that was committed when the call began is in [`Consensus::state`]; gives the index of it.
+    /// Waits until [`Consensus::state`] includes every entry that was committed when the call began. Returns that commit index.
     ///
     /// # Errors
     /// If no leader confirms in time, or this node does not catch up in time.
@@ -208,9 +208,9 @@ impl Consensus {
         self.shared.barriers.pass(deadline).await
     }
 
-    /// An agent connected to this node gave a sign of life. The leader knows within about a second.
+    /// Records a heartbeat from an agent that is connected to this node. It reaches the leader within about a second.
     pub fn hear(&self, instance: &InstanceId) {
-        self.shared.contacts.note(*instance, Instant::now());
+        self.shared.heartbeats.note(*instance, Instant::now());
     }
 
     /// On the leader: how long each instance has been silent. Empty on other nodes.
@@ -218,13 +218,13 @@ impl Consensus {
     pub fn heard(&self) -> Liveness {
         let now = self.shared.leadership.borrow().clone();
         if now.is_me {
-            self.shared.contacts.heard(now.term, Instant::now())
+            self.shared.heartbeats.heard(now.term, Instant::now())
         } else {
             Liveness::default()
         }
     }
 
-    /// How this node is doing.
+    /// This node's current Raft status.
     #[must_use]
     pub fn status(&self) -> Status {
         self.shared.status()
@@ -238,19 +238,19 @@ impl Consensus {
         channels.to(to.node.0, &to.peer_address, ChannelKind::Relay)
     }
 
-    /// Whether this node's disk has been slower than an election for a while, and what its own clock shows.
+    /// Returns whether this node's fsyncs have been slower than the election timeout for a while, and its wall-clock time.
     #[must_use]
     pub fn fitness(&self) -> (bool, Millis) {
         let vitals = self.shared.vitals();
         (vitals.has_slow_disk, Millis(vitals.wall_ms))
     }
 
-    /// Whether Raft's loop turns: it is asked, and answers. Does not return while the loop hangs.
+    /// Checks that Raft's event loop responds. Does not return while the loop hangs.
     pub async fn answers(&self) -> bool {
         self.shared.raft.with_raft_state(|_| ()).await.is_ok()
     }
 
-    /// Waits until consensus on this node is over, and says why. The program has to end then: it cannot serve any more.
+    /// Waits until consensus stops on this node, and returns the reason. The process must then exit, because it can no longer serve.
     pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.shared.stopped.subscribe();
         let reason = stopped
@@ -260,13 +260,13 @@ impl Consensus {
         reason.ok().flatten().unwrap_or(StopReason::Shutdown)
     }
 
-    /// Stops this node, because it has met proof that its cluster was replaced.
+    /// Stops this node because its cluster has been replaced by a recovery or a restore.
     pub fn stop_superseded(&self) {
         let reason = StopReason::Removed(crate::membership::admission::SUPERSEDED.to_owned());
         stop_for(&self.shared.stopped, reason);
     }
 
-    /// Leaves in order: lets a change of voters finish, hands leadership over, ends what runs, closes the log.
+    /// Shuts down gracefully: finishes any change of voters, transfers leadership, stops the background tasks and closes the log.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
         let finished = timeout(config::MEMBERSHIP_WAIT, shared.finish_membership_change());
@@ -296,7 +296,7 @@ impl Consensus {
 }
 
 impl Consensus {
-    /// Has `to` lead, if this node does. Once it returns true, another node leads.
+    /// Transfers leadership to `to`, if this node is the leader. Returns true once another node leads.
     pub async fn hand_over(&self, to: NodeId, deadline: Instant) -> bool {
         let handed = timeout_at(deadline, self.shared.hand_over(Some(to))).await;
         handed.unwrap_or(false)

@@ -1,9 +1,11 @@
-//! Proposals made on this node: admitted up to a limit, and grouped into entries while earlier entries are on their way.
+//! Queues this node's proposals, applies backpressure, and batches them into log entries.
 //!
-//! An entry costs every node a message, a flush and a dozen wake-ups, whatever is in it; a command in it costs little. So what arrives while an
-//! entry is on its way goes into the next one together, without any timer: alone when it is quiet, many at once under load. (Two entries on their way
-//! at once were tried: they are half as large each, and 64 clients get a tenth less done.) Where many write and entries take long all the same,
-//! processors are short: then the next one waits a moment for company, which costs callers nothing and saves a tenth of the work.
+//! Each entry costs every node a message, an fsync and a dozen wake-ups, while an extra command in an entry costs little. So only
+//! one entry is in flight, and all proposals that arrive meanwhile form the next entry. (With two entries in flight, each is half
+//! as large, and the throughput of 64 clients is 10% lower.)
+//!
+//! If an entry has many proposals and is also slow, the CPUs are saturated. The next entry then waits briefly for more proposals,
+//! which does not slow callers and saves 10% of the work.
 //!
 //! API calls queue separately from agents' reports and controllers' commands. Each queue has its own limits, and they are served alternately. So
 //! under any API load, task changes are still recorded and no instance is wrongly considered lost.
@@ -25,29 +27,30 @@ use crate::membership::Member;
 use crate::state_machine::{Raft, View};
 use crate::types::{Command, Types};
 
-/// Items of one queue that may be waiting or in flight. Beyond that a caller is refused at once, instead of waiting for a result that comes too late.
+/// The maximum number of waiting or in-flight items per queue. Further callers are rejected at once, because their results would
+/// come too late.
 const ADMITTED_ITEMS: usize = 4096;
-/// The same in bytes: what the proposals of a side may hold of this node's memory.
+/// The maximum number of waiting or in-flight bytes per queue, which bounds memory use.
 const ADMITTED_BYTES: usize = 32 << 20;
-/// Items of one entry: bounds the time that applying it takes from readers.
+/// The maximum number of items batched into an entry. It bounds how long readers wait for the entry to be applied.
 pub(crate) const ENTRY_ITEMS: usize = 256;
-/// Bytes of items of one entry: with what comes around it, it fits one value of the log on disk (192 KiB).
+/// The maximum size of the items batched into an entry. With its framing, the entry fits one stored log value (192 KiB).
 pub(crate) const ENTRY_BYTES: usize = 128 << 10;
-/// Bytes that the items of one proposal may have; they go into one entry, and an entry into one message.
+/// The maximum size of one proposal. A proposal must fit one entry, and an entry must fit one message.
 const PROPOSAL_BYTES: usize = 768 << 10;
 
-/// A moment is this, the shortest that a timer knows; many are so many in one entry; and so long is long. Nodes that have their processors for
-/// themselves are done in a fraction of that.
-const MOMENT: Duration = Duration::from_millis(1);
-const MANY: usize = 8;
-const LONG: Duration = Duration::from_millis(2);
+/// The pause after an entry that had at least `LARGE_BATCH` proposals and took at least `SLOW_COMMIT`. It is the timer's
+/// resolution. Nodes with dedicated CPUs commit in a fraction of `SLOW_COMMIT`.
+const BATCH_PAUSE: Duration = Duration::from_millis(1);
+const LARGE_BATCH: usize = 8;
+const SLOW_COMMIT: Duration = Duration::from_millis(2);
 
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposed {
-    /// The entry that carried it.
+    /// The index of the entry that contains the proposal.
     pub index: u64,
-    /// One for each item, in order.
+    /// The outcome of each item, in order.
     pub outcomes: Vec<Outcome>,
 }
 
@@ -60,14 +63,14 @@ pub enum ProposeError {
         /// The leader, if it is known here.
         leader: Option<Member>,
     },
-    /// The outcome is unknown: it did not come in time, or leadership was lost or this node stopped while the entry was on its way. Try again
-    /// with the same request ids.
+    /// The outcome is unknown: the deadline passed, leadership was lost, or this node stopped while the entry was in flight.
+    /// Retry with the same request ids.
     #[error("the proposal timed out, and its outcome is unknown")]
     Timeout,
     /// Nothing was proposed: this node's consensus has stopped.
     #[error("this node has stopped")]
     Stopped,
-    /// Nothing was proposed: as much is on its way as this node takes.
+    /// Nothing was proposed: the queue is full.
     #[error("too many writes are pending; try again later")]
     Overloaded,
     /// Nothing was proposed: the items do not fit one entry.
@@ -75,10 +78,10 @@ pub enum ProposeError {
     TooLarge {
         /// The size of the items.
         bytes: usize,
-        /// What fits.
+        /// The maximum size in bytes.
         limit: usize,
     },
-    /// Nothing was proposed: not every node would know it in the log. Says which nodes to upgrade.
+    /// Nothing was proposed: some nodes are too old to apply the command. The text says which nodes to upgrade.
     #[error("{0}")]
     TooEarly(String),
 }
@@ -94,14 +97,14 @@ struct Proposal {
 
 /// The origin of a proposal, which selects its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum Origin {
     /// Callers of the API.
     Callers,
     /// Agents, nodes and controllers.
     Cluster,
 }
 
-/// One side's way in.
+/// The sending end of one queue, with its limits.
 #[derive(Clone)]
 struct Admission {
     queue: mpsc::Sender<Proposal>,
@@ -121,7 +124,7 @@ impl Admission {
     }
 }
 
-/// The way in for proposals. Clones share the limits.
+/// The handle through which commands are proposed. Clones share the queues and limits.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     view: View,
@@ -129,7 +132,7 @@ pub(crate) struct Proposer {
     cluster: Admission,
 }
 
-/// Makes the way in, and the work behind it, which runs until `stop`.
+/// Returns the handle and the background task that serves it. The task runs until `stop` is cancelled.
 pub(crate) fn proposer(
     raft: Raft,
     view: View,
@@ -155,27 +158,30 @@ pub(crate) fn proposer(
 }
 
 impl Proposer {
-    /// Proposes encoded `items`, which need this version of the state, all in one entry, and waits for what they come to.
+    /// Proposes the encoded `items` in a single entry, and waits for their outcomes. `needs` is the state version that they require.
     pub(crate) async fn propose(
         &self,
-        side: Side,
+        origin: Origin,
         items: Vec<Bytes>,
         needs: StateVersion,
         deadline: Instant,
     ) -> Answer {
         if deadline <= Instant::now() {
-            // Its caller has given up, so it is not proposed.
+            // The caller has already given up, so do not propose.
             return Err(ProposeError::Timeout);
         }
         version::admit(&self.view.state(), needs)
             .map_err(|why| ProposeError::TooEarly(why.to_string()))?;
         let bytes = items.iter().map(Bytes::len).sum();
         fits(bytes)?;
-        let side = match side {
-            Side::Callers => &self.callers,
-            Side::Cluster => &self.cluster,
+        let origin = match origin {
+            Origin::Callers => &self.callers,
+            Origin::Cluster => &self.cluster,
         };
-        let admitted = [admit(&side.items, items.len())?, admit(&side.bytes, bytes)?];
+        let admitted = [
+            admit(&origin.items, items.len())?,
+            admit(&origin.bytes, bytes)?,
+        ];
         let (answer, answered) = oneshot::channel();
         let proposal = Proposal {
             items,
@@ -183,10 +189,13 @@ impl Proposer {
             answer,
             admitted,
         };
-        side.queue.try_send(proposal).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
-            mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped,
-        })?;
+        origin
+            .queue
+            .try_send(proposal)
+            .map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
+                mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped,
+            })?;
         // The task that would answer may have ended while the entry is in flight. The outcome is then unknown.
         match timeout_at(deadline, answered).await {
             Ok(Ok(answer)) => answer,
@@ -194,15 +203,15 @@ impl Proposer {
         }
     }
 
-    /// Items that wait or are on their way.
+    /// The number of items that are queued or in flight.
     pub(crate) fn pending(&self) -> usize {
         let sides = [&self.callers, &self.cluster];
-        let pending = |side: &Admission| ADMITTED_ITEMS - side.items.available_permits();
+        let pending = |origin: &Admission| ADMITTED_ITEMS - origin.items.available_permits();
         sides.into_iter().map(pending).sum()
     }
 }
 
-/// Refuses items that no entry could carry.
+/// Rejects a proposal that is too large for one entry.
 pub(crate) fn fits(bytes: usize) -> Result<(), ProposeError> {
     if bytes > PROPOSAL_BYTES {
         Err(ProposeError::TooLarge {
@@ -221,17 +230,17 @@ fn admit(limit: &Arc<Semaphore>, amount: usize) -> Result<OwnedSemaphorePermit, 
         .map_err(|_| ProposeError::Overloaded)
 }
 
-/// Where proposals wait and are made into entries.
+/// The background task that batches queued proposals into entries.
 struct ProposalQueue {
     raft: Raft,
     clock: Clock,
     waiting: Queues,
-    /// Taken from the queue, but too big for the entry before.
+    /// A dequeued proposal that did not fit the previous entry.
     next: Option<Proposal>,
 }
 
 impl ProposalQueue {
-    /// One entry at a time: what comes while it is flushed and replicated makes the next.
+    /// Commits one entry at a time. Proposals that arrive meanwhile form the next entry.
     async fn run(mut self, stop: CancellationToken) {
         let working = async {
             while let Some(first) = self.take().await {
@@ -240,9 +249,9 @@ impl ProposalQueue {
                     continue;
                 }
                 let (count, begun) = (group.len(), Instant::now());
-                carry(self.raft.clone(), self.clock.wall(), group).await;
-                if count >= MANY && begun.elapsed() >= LONG {
-                    sleep(MOMENT).await;
+                commit_batch(self.raft.clone(), self.clock.wall(), group).await;
+                if count >= LARGE_BATCH && begun.elapsed() >= SLOW_COMMIT {
+                    sleep(BATCH_PAUSE).await;
                 }
             }
         };
@@ -257,7 +266,7 @@ impl ProposalQueue {
         }
     }
 
-    /// `first`, and what waits behind it, as far as one entry carries it. Nobody waits for what is given up already: it is left out.
+    /// Batches `first` with as many queued proposals as fit one entry. Proposals whose callers have given up are dropped.
     fn group(&mut self, first: Proposal) -> Vec<Proposal> {
         let (mut group, mut items, mut bytes) = (Vec::new(), 0, 0);
         let mut candidate = Some(first);
@@ -277,7 +286,7 @@ impl ProposalQueue {
     }
 }
 
-/// Two queues that take turns while both have something.
+/// Two queues that are read alternately.
 struct Queues {
     first: mpsc::Receiver<Proposal>,
     second: mpsc::Receiver<Proposal>,
@@ -290,7 +299,7 @@ impl Queues {
         taken.ok()
     }
 
-    /// `None` once nobody can propose any more.
+    /// Waits for the next proposal. Returns `None` once both queues are closed.
     async fn recv(&mut self) -> Option<Proposal> {
         if let Some(proposal) = self.try_recv() {
             return Some(proposal);
@@ -303,8 +312,8 @@ impl Queues {
     }
 }
 
-/// Carries a group through Raft as one entry, and gives each proposal its part of the answer.
-async fn carry(raft: Raft, at: Millis, group: Vec<Proposal>) {
+/// Commits a batch as one entry, and sends each proposal its outcomes.
+async fn commit_batch(raft: Raft, at: Millis, group: Vec<Proposal>) {
     let mut items = Vec::with_capacity(ENTRY_ITEMS);
     let mut waiting = Vec::with_capacity(group.len());
     for proposal in group {
@@ -320,7 +329,7 @@ async fn carry(raft: Raft, at: Millis, group: Vec<Proposal>) {
             let mut outcomes = data.into_iter();
             for (count, answer, _) in waiting {
                 let outcomes = outcomes.by_ref().take(count).collect();
-                // A caller that gave up meanwhile does not hear it.
+                // Sending fails only if the caller has given up.
                 let _ = answer.send(Ok(Proposed {
                     index: log_id.index(),
                     outcomes,
@@ -328,7 +337,7 @@ async fn carry(raft: Raft, at: Millis, group: Vec<Proposal>) {
             }
         }
         Err(error) => {
-            let error = why_not(error);
+            let error = to_propose_error(error);
             metrics::counter!("quorate_proposals_failed_total").increment(items.len() as u64);
             for (_, answer, _) in waiting {
                 let _ = answer.send(Err(error.clone()));
@@ -337,7 +346,7 @@ async fn carry(raft: Raft, at: Millis, group: Vec<Proposal>) {
     }
 }
 
-fn why_not(error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
+fn to_propose_error(error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             ProposeError::NotLeader {
@@ -347,7 +356,7 @@ fn why_not(error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
                     .map(|(node, member)| Member::of(node, &member)),
             }
         }
-        // A core that ends may have written the entry before.
+        // Raft may have written the entry before it stopped, so the outcome is unknown.
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) | RaftError::Fatal(_) => {
             ProposeError::Timeout
         }
@@ -374,12 +383,12 @@ mod tests {
     use crate::{Consensus, ConsensusConfig, EngineKind, Threads, start};
     use quorate_core::history::At;
 
-    /// Enough for several entries, each as full as one may be.
+    /// Enough proposals to fill several entries.
     const PROPOSALS: u128 = 1000;
-    /// After so many some are taken up, while others still come.
+    /// The test yields after this many proposals, so that some are processed while others still arrive.
     const AT_ONCE: u128 = 100;
 
-    /// A node on the test's own thread: nothing happens between two proposals but what the test waits for.
+    /// Starts a single node on the test's thread, so that it runs only when the test yields.
     async fn alone(directory: &Path) -> Consensus {
         let me = Member {
             node: NodeId(1),
@@ -394,12 +403,12 @@ mod tests {
         node
     }
 
-    /// One in three comes from the other side, in between.
-    fn side(number: u128) -> Side {
+    /// Sends every third proposal through the cluster's queue.
+    fn origin(number: u128) -> Origin {
         if number.is_multiple_of(3) {
-            Side::Cluster
+            Origin::Cluster
         } else {
-            Side::Callers
+            Origin::Callers
         }
     }
 
@@ -417,7 +426,7 @@ mod tests {
                 by: None,
             };
             let (items, needs) = (vec![item.encode()], StateVersion::FIRST);
-            let proposed = node.shared.propose(side(number), items, needs, deadline);
+            let proposed = node.shared.propose(origin(number), items, needs, deadline);
             let mut answer = Box::pin(proposed);
             assert!(poll!(&mut answer).is_pending(), "{number} is not queued");
             answers.push(answer);
@@ -435,8 +444,8 @@ mod tests {
         let (_, entries) = passed.unwrap();
         let logged = entries.iter().flat_map(|entry| entry.read().items);
         let logged: Vec<u128> = logged.map(|item| item.request.as_u128()).collect();
-        for from in [Side::Callers, Side::Cluster] {
-            let is_theirs = |number: &u128| *number <= PROPOSALS && side(*number) == from;
+        for from in [Origin::Callers, Origin::Cluster] {
+            let is_theirs = |number: &u128| *number <= PROPOSALS && origin(*number) == from;
             let found: Vec<u128> = logged.iter().copied().filter(is_theirs).collect();
             let asked: Vec<u128> = (1..=PROPOSALS).filter(is_theirs).collect();
             assert_eq!(found, asked, "{from:?}");

@@ -1,4 +1,4 @@
-//! The read index (Raft's thesis, 6.4): what a leader has committed, once a majority has shown that it still leads.
+//! The read index (Raft thesis, section 6.4): the leader's commit index, once a majority has confirmed its leadership.
 //!
 //! A node that requests it includes its vote. If it and the leader form a majority, as in a cluster of three, their two votes confirm the leadership
 //! without another message: a later leader would need the vote of one of them, and neither had given it when the read began. In any other cluster,
@@ -15,7 +15,7 @@ use crate::convert::{from_log_id, to_vote};
 use crate::state_machine::Raft;
 use crate::types::{NodeId, Types, Vote};
 
-/// A node that asks, and the vote that was on its disk after the read began.
+/// A node that requests the read index, with the vote that was on its disk after the read began.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requester {
     node: NodeId,
@@ -35,10 +35,10 @@ impl Requester {
 /// The read index of this leader, for another node or for itself.
 ///
 /// # Errors
-/// If it does not lead, or no majority says so.
-pub(crate) async fn read_index(raft: &Raft, asking: Option<Requester>) -> Result<u64, Status> {
-    if let Some(asking) = asking {
-        let shown = raft.with_raft_state(move |state| shown_by(asking, state));
+/// If this node is not the leader, or no majority confirms its leadership.
+pub(crate) async fn read_index(raft: &Raft, requester: Option<Requester>) -> Result<u64, Status> {
+    if let Some(requester) = requester {
+        let shown = raft.with_raft_state(move |state| confirmed_by(requester, state));
         if let Ok(Some(index)) = shown.await {
             return Ok(index);
         }
@@ -49,21 +49,22 @@ pub(crate) async fn read_index(raft: &Raft, asking: Option<Requester>) -> Result
         .map_err(|error| Status::unavailable(error.to_string()))
 }
 
-/// What this leader has committed, if who asks follows it, and no others are needed for a majority.
-fn shown_by(asking: Requester, state: &RaftState<Types>) -> Option<u64> {
+/// Returns the commit index if the requester follows this leader and the two nodes form a majority.
+fn confirmed_by(requester: Requester, state: &RaftState<Types>) -> Option<u64> {
     let vote = *state.vote_ref();
     let leader = vote.leader_id.voted_for;
-    // A deposed leader has the same vote as the other followers of the new one.
+    // The vote is not enough: a deposed leader has the same vote as the new leader's other followers.
     let leads = state.server_state == ServerState::Leader;
-    let is_followed = leads && vote.committed && vote == asking.vote && leader != asking.node;
+    let is_followed = leads && vote.committed && vote == requester.vote && leader != requester.node;
     let voters = state.membership_state.effective().get_joint_config();
     let committed = from_log_id(*state.cluster_committed()?);
-    // Before something of its own term is committed, a leader does not know all that is.
+    // A leader knows the full commit index only after it has committed an entry of its own term.
     let knows = committed.term == vote.leader_id.term;
-    (is_followed && knows && are_majority([leader, asking.node], voters)).then_some(committed.index)
+    (is_followed && knows && are_majority([leader, requester.node], voters))
+        .then_some(committed.index)
 }
 
-/// Whether two nodes are a majority of the voters; in the middle of a change, of those before and of those after it.
+/// Whether two nodes are a majority of every voter set. There are two sets during a membership change.
 fn are_majority(two: [NodeId; 2], voters: &[BTreeSet<NodeId>]) -> bool {
     let of = |voters: &BTreeSet<NodeId>| two.iter().filter(|node| voters.contains(node)).count();
     voters
@@ -87,7 +88,7 @@ mod tests {
         assert!(are_majority(&[&[1, 2]]));
         assert!(are_majority(&[&[1, 2, 3]]));
         assert!(!are_majority(&[&[1, 2, 3, 4]]));
-        assert!(!are_majority(&[&[1, 3, 4]]), "one of them learns");
+        assert!(!are_majority(&[&[1, 3, 4]]), "node 2 is a learner");
         assert!(are_majority(&[&[2]]), "the leader is leaving");
         assert!(!are_majority(&[&[1, 2, 3], &[1, 2, 3, 4, 5]]));
         assert!(!are_majority(&[&[1, 3, 4], &[1, 2, 3]]));

@@ -1,4 +1,4 @@
-//! The names that renamed items had in a release.
+//! Aliases that keep the released names of renamed items working.
 
 use std::io;
 use std::path::Path;

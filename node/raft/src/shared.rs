@@ -19,18 +19,18 @@ use crate::barrier::Barriers;
 use crate::clock::Clock;
 use crate::config::ConsensusConfig;
 use crate::leadership::{Leadership, StopReason};
-use crate::liveness::Contacts;
+use crate::liveness::Heartbeats;
 use crate::membership::Member;
 use crate::membership::gate::Gate;
 use crate::membership::leaderless::Leaderless;
 use crate::membership::watermarks::{PeerWatermarks, Watermarks};
-use crate::proposals::{ProposeError, Proposed, Side};
+use crate::proposals::{Origin, ProposeError, Proposed};
 use crate::state_machine::{Raft, View};
-use crate::status::{CANDIDATE, Known, LEADER, Status};
+use crate::status::{CANDIDATE, LEADER, RaftStatus, Status};
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::Snapshots;
 use crate::submit::Submitter;
-use crate::transport::{Address, Awaited, Channels};
+use crate::transport::{Address, AwaitedCommits, Channels};
 
 /// The state that the handle and the transport share.
 pub(crate) struct Shared {
@@ -47,17 +47,17 @@ pub(crate) struct Shared {
     pub(crate) view: View,
     pub(crate) snapshots: Snapshots,
     pub(crate) channels: Arc<Channels>,
-    pub(crate) awaited: Awaited,
+    pub(crate) awaited: AwaitedCommits,
     pub(crate) submitter: Submitter,
     pub(crate) barriers: Barriers,
-    pub(crate) contacts: Contacts,
+    pub(crate) heartbeats: Heartbeats,
     pub(crate) gate: Gate,
     pub(crate) peer_watermarks: PeerWatermarks,
     /// The disk's watermarks when this node started.
     pub(crate) found: Watermarks,
     /// The peers that have answered this node's admission check, and so may receive its watermarks.
     pub(crate) admitted_by: Mutex<BTreeSet<NodeId>>,
-    /// When a leader last spoke to this node.
+    /// When this node last received a message from a leader.
     pub(crate) last_leader_contact: Mutex<Instant>,
     /// Held while Raft installs a snapshot.
     pub(crate) installing: tokio::sync::Mutex<()>,
@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     pub(crate) threads: RaftThreads,
 }
 
-/// Where Raft runs: a runtime of its own, which ends with this value, or the caller's.
+/// The runtime on which Raft runs: either the caller's, or a dedicated runtime that shuts down when this value is dropped.
 pub(crate) struct RaftThreads {
     pub(crate) handle: Handle,
     pub(crate) own: Mutex<Option<Runtime>>,
@@ -80,17 +80,17 @@ pub(crate) struct RaftThreads {
 impl Drop for RaftThreads {
     fn drop(&mut self) {
         if let Some(runtime) = self.own.get_mut().take() {
-            // Dropping a runtime waits for it, which async code must not.
+            // Dropping a runtime blocks, which is not allowed in async code.
             runtime.shutdown_background();
         }
     }
 }
 
 impl Shared {
-    /// As [`Consensus::propose`], with the items encoded, and the version of the state that they need.
+    /// Proposes encoded items if this node is the leader. `needs` is the state version that they require.
     pub(crate) async fn propose(
         &self,
-        side: Side,
+        origin: Origin,
         items: Vec<Bytes>,
         needs: StateVersion,
         deadline: Instant,
@@ -101,18 +101,18 @@ impl Shared {
         }
         self.submitter
             .proposer
-            .propose(side, items, needs, deadline)
+            .propose(origin, items, needs, deadline)
             .await
     }
 
     pub(crate) fn status(&self) -> Status {
-        // In this order: what openraft says next is never behind this.
+        // Read the applied index first, so that openraft's indexes are never lower.
         let applied_index = *self.view.applied().borrow();
-        let known = Known::of(&self.raft.metrics().borrow_watched());
+        let known = RaftStatus::of(&self.raft.metrics().borrow_watched());
         // The reported leadership lags openraft's by a moment, so both must agree that this node leads.
         let mut leadership = self.leadership.borrow().clone();
         leadership.is_me &= known.role == LEADER;
-        // Nor does it call itself leader in a term of which it has not said yet that it leads it.
+        // Report `candidate` until the leadership of this term has been published.
         let role = if known.role == LEADER && !leadership.is_me {
             CANDIDATE
         } else {

@@ -1,4 +1,4 @@
-//! How a node takes up its part: it opens its disk, makes sure that it may vote, and finds or founds its cluster.
+//! Starts a Raft node: opens its storage, checks that it may vote, and joins or founds its cluster.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 use crate::barrier::{self, Confirm};
 use crate::config::ConsensusConfig;
 use crate::leadership::{self, Leadership, StopReason};
-use crate::liveness::Contacts;
+use crate::liveness::Heartbeats;
 use crate::membership::gate::Gate;
 use crate::membership::watermarks::{PeerWatermarks, Watermarks};
 use crate::membership::{Member, cluster_id, join, quorum, steps};
@@ -31,7 +31,7 @@ use crate::storage::state_version;
 use crate::submit::Submitter;
 use crate::threads::Threads;
 use crate::transport::{
-    Address, Awaited, Calls, Channels, Greeting, Links, RecordedStores, forwarder,
+    Address, AwaitedCommits, Calls, Channels, Greeting, Links, RecordedStores, forwarder,
 };
 use crate::types::LogId;
 use crate::{divergence, proposals, tick, time};
@@ -40,7 +40,7 @@ use crate::{divergence, proposals, tick, time};
 /// [`Consensus::stopped`] returns why it ends.
 ///
 /// # Errors
-/// If the settings or the disk do not allow it. An empty disk of a node that is already known is found out later, from the other nodes.
+/// If the settings are invalid or the storage is unusable. A known node that has an empty disk is detected later, by its peers.
 pub async fn start(config: ConsensusConfig) -> Result<Consensus, StartError> {
     spawn_start(config)?
         .await
@@ -54,7 +54,7 @@ fn spawn_start(
 ) -> Result<tokio::task::JoinHandle<Result<Consensus, StartError>>, StartError> {
     let threads = threads(config.threads)?;
     let handle = threads.handle.clone();
-    // Everything that Raft spawns belongs to its own threads.
+    // Start on Raft's runtime, so that all tasks that Raft spawns run there.
     Ok(handle.spawn(start_on(config, threads)))
 }
 
@@ -80,11 +80,11 @@ fn threads(wanted: Threads) -> Result<RaftThreads, StartError> {
 async fn start_on(config: ConsensusConfig, threads: RaftThreads) -> Result<Consensus, StartError> {
     let opened = open_raft(&config).await?;
     let shared = Arc::new(wire_up(config, threads, opened));
-    take_part(&shared).await?;
+    spawn_tasks(&shared).await?;
     Ok(Consensus { shared })
 }
 
-/// Raft on this node's disk, and what it was opened with.
+/// A newly opened Raft instance, with its storage and transport.
 struct Opened {
     me: Member,
     address: Address,
@@ -95,9 +95,9 @@ struct Opened {
     found: Watermarks,
     view: View,
     snapshots: Snapshots,
-    contacts: Contacts,
+    heartbeats: Heartbeats,
     channels: Arc<Channels>,
-    awaited: Awaited,
+    awaited: AwaitedCommits,
 }
 
 async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
@@ -115,7 +115,7 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
     let peer_watermarks = PeerWatermarks::open(log.clone());
     let store_id = log.identity().store_id.parse::<StoreId>();
     let store_id = store_id.map_err(|error| StartError::Settings(error.into()))?;
-    let (view, snapshots, contacts) = (machine.view(), machine.snapshots(), machine.contacts());
+    let (view, snapshots, heartbeats) = (machine.view(), machine.snapshots(), machine.heartbeats());
     let address = Address {
         cluster,
         node: me.node.0,
@@ -144,13 +144,13 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
         found,
         view,
         snapshots,
-        contacts,
+        heartbeats,
         channels,
         awaited,
     })
 }
 
-/// Puts the desks around Raft where calls and peers find them, and sets them to work.
+/// Spawns the tasks for proposals, read barriers and forwarding, and assembles the node's shared state.
 fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Shared {
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     let (stopped, _) = watch::channel(None);
@@ -179,8 +179,9 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         stop.clone(),
     );
     tasks.spawn(confirming);
-    let (hop, passing_on) = forwarder::hop(calls.clone(), leadership.clone(), stop.clone());
-    tasks.spawn(passing_on);
+    let (proposal_forwarder, forwarding) =
+        forwarder::start(calls.clone(), leadership.clone(), stop.clone());
+    tasks.spawn(forwarding);
     Shared {
         started_at: config.clock.wall(),
         config,
@@ -197,11 +198,11 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         submitter: Submitter {
             proposer,
             calls,
-            hop,
+            proposal_forwarder,
             leadership: leadership.clone(),
         },
         barriers,
-        contacts: opened.contacts,
+        heartbeats: opened.heartbeats,
         gate: Gate::default(),
         peer_watermarks: opened.peer_watermarks,
         found: opened.found,
@@ -230,7 +231,7 @@ fn follow_leadership(
         opened.raft.metrics(),
         opened.log.fatal(),
         leads,
-        opened.contacts.clone(),
+        opened.heartbeats.clone(),
         stopped.clone(),
         stop.clone(),
     );
@@ -246,7 +247,7 @@ fn peer_calls(opened: &Opened) -> Calls {
     }
 }
 
-/// Opens log and snapshots, and makes sure that there is no hole between them.
+/// Opens the log and the snapshots, and checks that no entries are missing between them.
 pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine), StartError> {
     let disk = Disk {
         files: Arc::clone(&config.files),
@@ -254,7 +255,7 @@ pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine)
     };
     let (opening, config) = (disk.clone(), config.clone());
     let opened = disk.spawn_blocking(move || {
-        // Drawn for a new directory; an old one keeps what it was given.
+        // Only a new directory uses this random id. An existing directory keeps its id.
         let store_id = StoreId::from_u128(crate::entropy::number()).to_string();
         let log = log_store::open(&StoreConfig {
             disk: opening.clone(),
@@ -286,8 +287,8 @@ pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine)
     }
 }
 
-/// Begins all that goes on while this node has its part.
-async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
+/// Spawns the tasks that join the cluster and run the periodic checks.
+async fn spawn_tasks(shared: &Arc<Shared>) -> Result<(), StartError> {
     let is_initialized = shared.raft.is_initialized().await;
     let is_initialized = is_initialized.map_err(|fatal| StartError::Raft(fatal.into()))?;
     let is_initialized = is_initialized || !shared.log.identity().hosts.is_empty();
@@ -304,10 +305,10 @@ async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
         }
     });
     spawn(shared, |it| async move { steps::follow_records(&it).await });
-    spawn(shared, |it| async move { tick::pulse(&it).await });
+    spawn(shared, |it| async move { tick::run(&it).await });
     spawn(shared, |it| async move { quorum::watch(&it).await });
     spawn(shared, |it| async move {
-        it.peer_watermarks.keep_periodically().await;
+        it.peer_watermarks.save_periodically().await;
     });
     spawn(shared, |it| async move { divergence::compare(&it).await });
     Ok(())
@@ -324,8 +325,8 @@ where
         .spawn(shared.stop.clone().run_until_cancelled_owned(work));
 }
 
-/// The members besides this node: those that its disk knows, else those that let it in, else those that found the cluster. Where the settings have
-/// another address for one of them, it may be at either.
+/// Returns this node's peers from the first source that has members: the stored membership, the nodes that admitted it, or the
+/// configured founders. If the settings give a peer a different address, both addresses are returned.
 async fn others(shared: &Shared) -> Result<Vec<Member>, StartError> {
     let known = shared.raft.with_raft_state(|state| {
         let membership = state.membership_state.effective().membership().clone();
@@ -355,7 +356,7 @@ async fn others(shared: &Shared) -> Result<Vec<Member>, StartError> {
     Ok(members)
 }
 
-/// Settings that were reset, as by a purge of the package, listen on loopback.
+/// Rejects an unintended move to a loopback address. That happens when the settings are reset, for example by purging the package.
 fn check_own_address(shared: &Shared, members: &[Member]) -> Result<(), StartError> {
     let is_local = |address: &str| {
         address.starts_with("localhost:")

@@ -29,13 +29,13 @@ pub enum StartError {
     /// The settings cannot work together.
     #[error("the consensus settings are inconsistent")]
     Settings(#[source] Box<dyn Error + Send + Sync>),
-    /// The log cannot be opened, or holds less than this node promised.
+    /// The log cannot be opened, or has lost data that this node acknowledged.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The newest snapshot cannot be read.
-    #[error("open the snapshots")]
+    #[error("cannot open the snapshots")]
     Snapshot(#[source] Box<dyn Error + Send + Sync>),
-    /// Snapshots do not reach as far as the catalogue knows, or as the log was shortened for.
+    /// The newest snapshot ends before the index in the catalogue, or before the index up to which the log was purged.
     #[error(
         "entries up to {promised} were in a snapshot, but the newest one on this disk ends at {}: the disk is missing entries that this node \
          acknowledged. Bring the snapshots back, or let this machine join the cluster again with a NEW \
@@ -45,30 +45,30 @@ pub enum StartError {
     SnapshotLost {
         /// The last entry that a snapshot held.
         promised: u64,
-        /// The last entry in the newest snapshot that is there.
+        /// The last entry of the newest snapshot on disk.
         found: Option<u64>,
     },
-    /// The state on the disk has come to a version that this program does not know.
+    /// The stored state version is too new for this program.
     #[error(
         "the cluster's state has version {found}, and this program knows it up to version {known}: start this node with the program that the \
          other nodes run"
     )]
     StateTooNew {
-        /// The version that it has.
+        /// The stored state version.
         found: StateVersion,
-        /// The newest that this program knows.
+        /// The newest state version that this program supports.
         known: StateVersion,
     },
-    /// The state on the disk was found to be wrong.
+    /// The stored state has diverged from the majority's.
     #[error(
         "{0}: move the data directory aside and let this machine join the cluster again with a NEW node id (`quorate node replace` at a healthy node prints how)"
     )]
     WrongState(String),
-    /// Raft does not start on what the disk holds.
-    #[error("start raft")]
+    /// openraft failed to start from the stored data.
+    #[error("cannot start Raft")]
     Raft(#[source] Box<dyn Error + Send + Sync>),
-    /// The system gives no threads.
-    #[error("start the threads of consensus")]
+    /// Raft's threads cannot be created.
+    #[error("cannot start the Raft threads")]
     Threads(#[source] io::Error),
 }
 

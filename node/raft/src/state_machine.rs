@@ -1,4 +1,4 @@
-//! The state machine: holds the state in memory, is the only caller of `quorate_core::apply`, and shows everyone else what came of it.
+//! The Raft state machine. It holds the state in memory, is the only caller of `quorate_core::apply`, and publishes the results.
 //!
 //! An applied entry becomes visible in this order: the state, the index, the changes, the responses. So a caller that has a response, or has waited
 //! for an index, finds it in the state.
@@ -23,33 +23,33 @@ use tokio::time::Instant;
 use crate::config::ConsensusConfig;
 use crate::digests::Digests;
 use crate::events::{Events, SequencedEvent};
-use crate::liveness::Contacts;
+use crate::liveness::Heartbeats;
 use crate::storage::disk::Disk;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::{
-    AppliedState, CATALOGUED, SNAPSHOTS, SnapshotError, Snapshots, Watermarks,
+    AppliedState, CATALOGUE_KEY, SNAPSHOTS, SnapshotError, Snapshots, StoredSnapshot,
 };
 use crate::storage::state_version::{self, Unknown};
 use crate::types::{Entry, LogId, Payload, Response, SnapshotFile, StoredMembership, Types};
 
-/// Entries applied between two publications: few enough that readers see a busy node move and that Raft's thread is free for a heartbeat in
-/// between, enough that a catch-up does not publish at each.
+/// The maximum number of entries applied before the state is published. A small batch lets readers see progress and frees Raft's
+/// thread for heartbeats. Batching avoids publishing after every entry during catch-up.
 const PUBLISH_AFTER: usize = 16;
-/// Change sets a reader may fall behind before it has to start over from the state.
+/// How many change sets a reader may lag before it must start over from the state.
 const CHANGES_KEPT: usize = 1024;
 
-/// The changes of one entry. An entry without changes that are watched has none.
+/// The changes made by one entry. No change set is published for an entry that changes nothing that subscribers watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeSet {
-    /// The entry.
+    /// The entry's index.
     pub index: u64,
-    /// What it touched, in order.
+    /// The changes, in order.
     pub changes: Vec<Change>,
     /// The whole state came in a snapshot: anything may have changed, so start over from the state.
     pub replaced: bool,
 }
 
-/// Where readers look. Clones look at the same.
+/// Read access to the published state, history and events. Clones share the data.
 #[derive(Clone)]
 pub(crate) struct View {
     state: Arc<ArcSwap<State>>,
@@ -98,7 +98,7 @@ impl View {
         self.applied.subscribe()
     }
 
-    /// What entries touch, from now on.
+    /// Subscribes to the changes of future entries.
     pub(crate) fn changes(&self) -> broadcast::Receiver<Arc<ChangeSet>> {
         self.changes.subscribe()
     }
@@ -108,23 +108,23 @@ impl View {
 #[derive(Default)]
 struct Unpublished {
     touched: Vec<Arc<ChangeSet>>,
-    told: Vec<Arc<SequencedEvent>>,
+    events: Vec<Arc<SequencedEvent>>,
 }
 
-/// The replicated state, and its place in the log.
+/// The replicated state, and its position in the log.
 pub(crate) struct Machine {
     state: State,
-    moment: AppliedState,
+    applied_state: AppliedState,
     view: View,
     snapshots: Snapshots,
     log: LogStore,
-    contacts: Contacts,
+    heartbeats: Heartbeats,
     /// The newest version of the state that this program knows.
     knows: StateVersion,
 }
 
 impl Machine {
-    /// Opens the snapshots on `disk`, and begins where the newest ends; with an empty state where there is none. `log` keeps the catalogue.
+    /// Loads the newest snapshot on `disk`, or starts with an empty state if there is no snapshot. `log` stores the catalogue.
     pub(crate) fn open(
         config: &ConsensusConfig,
         disk: Disk,
@@ -132,53 +132,55 @@ impl Machine {
     ) -> Result<Self, SnapshotError> {
         let (directory, cluster) = (config.directory.join(SNAPSHOTS), &log.identity().cluster_id);
         let (snapshots, state) = Snapshots::open(disk, &directory, cluster, &log)?;
-        let moment = snapshots.newest().map_or(
+        let applied_state = snapshots.newest().map_or(
             AppliedState {
                 last: None,
                 membership: StoredMembership::default(),
             },
-            |kept| kept.moment,
+            |kept| kept.applied_state,
         );
         let state = state.unwrap_or_default();
         let digests = Digests::every(config.digest_every);
-        let view = View::of(&state, moment.last, config.history, digests);
+        let view = View::of(&state, applied_state.last, config.history, digests);
         Ok(Self {
             state,
-            moment,
+            applied_state,
             view,
             snapshots,
             log,
-            contacts: Contacts::default(),
+            heartbeats: Heartbeats::default(),
             knows: config.knows,
         })
     }
 
-    /// Where readers look.
+    /// A handle for reading the published state.
     pub(crate) fn view(&self) -> View {
         self.view.clone()
     }
 
-    /// The snapshots of this node; the wire puts incoming ones there.
+    /// This node's snapshot store, into which the transport writes incoming snapshots.
     pub(crate) fn snapshots(&self) -> Snapshots {
         self.snapshots.clone()
     }
 
-    /// On the leader, a registration counts as a heartbeat, and is recorded before the state shows it.
-    pub(crate) fn contacts(&self) -> Contacts {
-        self.contacts.clone()
+    /// The heartbeat tables. On the leader, an instance's registration counts as a heartbeat, and is recorded before the state is published.
+    pub(crate) fn heartbeats(&self) -> Heartbeats {
+        self.heartbeats.clone()
     }
 
     /// The last entry in the state.
     pub(crate) fn last(&self) -> Option<LogId> {
-        self.moment.last
+        self.applied_state.last
     }
 
-    fn take(&mut self, entry: Entry, unpublished: &mut Unpublished) -> io::Result<Response> {
+    /// Applies one entry, and adds its changes and events to `unpublished`.
+    fn apply_entry(&mut self, entry: Entry, unpublished: &mut Unpublished) -> io::Result<Response> {
         let index = entry.log_id.index();
         let outcomes = match entry.payload {
             Payload::Blank => Response::new(),
             Payload::Membership(membership) => {
-                self.moment.membership = StoredMembership::new(Some(entry.log_id), membership);
+                self.applied_state.membership =
+                    StoredMembership::new(Some(entry.log_id), membership);
                 Response::new()
             }
             Payload::Normal(command) => {
@@ -189,7 +191,7 @@ impl Machine {
                 history.keep(&self.state, index, &entry, &command.0);
                 let reached = self.state.now();
                 let state = &mut self.state;
-                // A broken invariant of core panics. The node stops on it with the index in its log, rather than lose its apply task in silence.
+                // Core panics on a broken invariant. Catch the panic, so that the node logs the index and stops instead of silently losing its apply task.
                 let applied = catch_unwind(AssertUnwindSafe(|| apply(state, index, &entry)))
                     .map_err(|panic| refuse(index, panic_text(&*panic)))?;
                 history.keep_causes(applied.causes);
@@ -199,9 +201,9 @@ impl Machine {
                     Ok(Reply::Instance { id, .. }) => Some((*id, Duration::ZERO)),
                     Ok(_) | Err(_) => None,
                 });
-                self.contacts.take_in(registered, Instant::now());
+                self.heartbeats.record(registered, Instant::now());
                 unpublished
-                    .told
+                    .events
                     .extend(Events::number(index, applied.events));
                 if applied.changes.iter().any(is_followed) {
                     unpublished.touched.push(Arc::new(ChangeSet {
@@ -213,11 +215,11 @@ impl Machine {
                 applied.outcomes
             }
         };
-        self.moment.last = Some(entry.log_id);
+        self.applied_state.last = Some(entry.log_id);
         Ok(outcomes)
     }
 
-    /// Refuses an entry that needs, or makes, a state of a version that this program does not know.
+    /// Fails if an entry requires or produces a state version that this program does not support.
     fn check(&self, index: u64, version: StateVersion) -> io::Result<()> {
         if version <= self.knows {
             return Ok(());
@@ -225,9 +227,9 @@ impl Machine {
         Err(unknown(index, format!("version {version} of the state")))
     }
 
-    /// Of the last entry in the state.
+    /// The index of the last applied entry.
     fn index(&self) -> u64 {
-        self.moment.last.map_or(0, |id| id.index())
+        self.applied_state.last.map_or(0, |id| id.index())
     }
 
     fn publish(&self, touched: Vec<Arc<ChangeSet>>) {
@@ -239,17 +241,17 @@ impl Machine {
         }
     }
 
-    fn take_all(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+    fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         let mut answers: Vec<(ApplyResponder<Types>, Response)> = Vec::new();
         let mut unpublished = Unpublished::default();
         for (entry, responder) in batch {
-            let outcomes = self.take(entry, &mut unpublished)?;
+            let outcomes = self.apply_entry(entry, &mut unpublished)?;
             if let Some(responder) = responder {
                 answers.push((responder, outcomes));
             }
         }
         // Events are added before the state is published, so that a caller that waited for these entries finds them.
-        self.view.events.publish(unpublished.told, self.index());
+        self.view.events.publish(unpublished.events, self.index());
         self.publish(unpublished.touched);
         for (responder, outcomes) in answers {
             responder.send(outcomes);
@@ -263,7 +265,7 @@ fn is_followed(change: &Change) -> bool {
     !matches!(change, Change::Definition(_))
 }
 
-/// The error that stops this node: going on without an entry would make it differ from the others for good.
+/// Logs and returns the error that stops this node. Skipping the entry would make the node diverge permanently.
 fn refuse(index: u64, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     let cause = cause.into();
     tracing::error!(index, error = %cause, "this program cannot apply an entry of the log; the node stops");
@@ -287,7 +289,10 @@ impl RaftStateMachine<Types> for Machine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        Ok((self.moment.last, self.moment.membership.clone()))
+        Ok((
+            self.applied_state.last,
+            self.applied_state.membership.clone(),
+        ))
     }
 
     async fn apply<S>(&mut self, entries: S) -> io::Result<()>
@@ -297,7 +302,7 @@ impl RaftStateMachine<Types> for Machine {
         let mut batches = entries.ready_chunks(PUBLISH_AFTER);
         while let Some(batch) = batches.next().await {
             let version = self.state.version();
-            self.take_all(batch.into_iter().collect::<io::Result<_>>()?)?;
+            self.apply_batch(batch.into_iter().collect::<io::Result<_>>()?)?;
             state_version::note(&self.log, version, self.state.version()).await?;
             yield_now().await;
         }
@@ -307,7 +312,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         Builder {
             state: self.state.clone(),
-            moment: self.moment.clone(),
+            applied_state: self.applied_state.clone(),
             snapshots: self.snapshots.clone(),
             log: self.log.clone(),
         }
@@ -320,12 +325,12 @@ impl RaftStateMachine<Types> for Machine {
     ) -> io::Result<()> {
         let snapshots = self.snapshots.clone();
         let (kept, state) =
-            blocking(&self.snapshots, move || snapshots.take_in(&snapshot.path)).await?;
+            blocking(&self.snapshots, move || snapshots.import(&snapshot.path)).await?;
         catalogue(&self.log, &self.snapshots).await?;
         state_version::note(&self.log, self.state.version(), state.version()).await?;
         self.check(state.applied_index(), state.version())?;
         self.state = state;
-        self.moment = kept.moment;
+        self.applied_state = kept.applied_state;
         let index = self.index();
         self.view.events.skip_to(index);
         self.view.history.clear();
@@ -345,10 +350,10 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Writes the state of one moment, while the machine goes on.
+/// Writes a snapshot from a clone of the state, while the state machine keeps applying entries.
 pub(crate) struct Builder {
     state: State,
-    moment: AppliedState,
+    applied_state: AppliedState,
     snapshots: Snapshots,
     log: LogStore,
 }
@@ -357,28 +362,31 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<alias::SnapshotOf<Types, SnapshotFile>> {
-        let (state, moment, snapshots) = (
+        let (state, applied_state, snapshots) = (
             self.state.clone(),
-            self.moment.clone(),
+            self.applied_state.clone(),
             self.snapshots.clone(),
         );
         let began = Instant::now();
-        let kept = blocking(&self.snapshots, move || snapshots.write(&state, moment)).await?;
+        let kept = blocking(&self.snapshots, move || {
+            snapshots.write(&state, applied_state)
+        })
+        .await?;
         catalogue(&self.log, &self.snapshots).await?;
         let took = began.elapsed();
         metrics::histogram!("quorate_snapshot_write_duration_seconds").record(took.as_secs_f64());
         metrics::gauge!("quorate_snapshot_bytes").set(kept.file.length as f64);
-        tracing::info!(last = ?kept.moment.last, bytes = kept.file.length, ?took, "snapshot written");
+        tracing::info!(last = ?kept.applied_state.last, bytes = kept.file.length, ?took, "snapshot written");
         Ok(as_openraft(kept))
     }
 }
 
-/// Notes how far snapshots reach, before Raft may shorten the log for them.
+/// Records the newest snapshot's position in the catalogue. This must happen before Raft purges the entries that it covers.
 async fn catalogue(log: &LogStore, snapshots: &Snapshots) -> io::Result<()> {
-    log.catalogue_put(CATALOGUED, snapshots.entry()).await
+    log.catalogue_put(CATALOGUE_KEY, snapshots.entry()).await
 }
 
-/// Runs what waits for the disk of the snapshots without holding up Raft.
+/// Runs blocking snapshot I/O without stalling Raft.
 async fn blocking<T: Send + 'static>(
     snapshots: &Snapshots,
     work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
@@ -387,10 +395,10 @@ async fn blocking<T: Send + 'static>(
     done.map_err(io::Error::other)
 }
 
-fn as_openraft(kept: Watermarks) -> alias::SnapshotOf<Types, SnapshotFile> {
+fn as_openraft(kept: StoredSnapshot) -> alias::SnapshotOf<Types, SnapshotFile> {
     let meta = openraft::SnapshotMeta {
-        last_log_id: kept.moment.last,
-        last_membership: kept.moment.membership,
+        last_log_id: kept.applied_state.last,
+        last_membership: kept.applied_state.membership,
     };
     openraft::Snapshot {
         meta,

@@ -1,4 +1,4 @@
-//! How this node is doing: for `/readyz`, for `quorate node ls`, for metrics.
+//! This node's Raft status, as used by `/readyz`, `quorate node ls` and the metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::leadership::{Leadership, StopReason};
 use crate::membership::Member;
 use crate::types::{Membership, Types};
 
-/// How this node is doing, at one moment.
+/// This node's Raft status at one moment.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// This node.
@@ -24,21 +24,21 @@ pub struct Status {
     pub members: Vec<Member>,
     /// The voting members.
     pub voters: Vec<NodeId>,
-    /// The sets of voters of each of which a majority has to agree: one, or while they are changed those of before and those of after.
+    /// The voter sets. A quorum needs a majority of each. There are two sets during a membership change, and otherwise one.
     pub quorums: Vec<BTreeSet<NodeId>>,
     /// Index of the last entry in this node's log.
     pub last_index: u64,
     /// Index up to which this node knows entries to be committed.
     pub committed_index: u64,
-    /// Index up to which they are in this node's state.
+    /// Index of the last applied entry.
     pub applied_index: u64,
-    /// Index up to which a snapshot on disk has them.
+    /// Index of the last entry in the newest snapshot on disk.
     pub snapshot_index: u64,
     /// On the leader: up to where each node's log is known to match.
     pub matched: BTreeMap<NodeId, u64>,
     /// Items that wait for their outcome.
     pub proposals_pending: usize,
-    /// Why consensus is over, where it is.
+    /// Why consensus has stopped, if it has.
     pub stopped: Option<StopReason>,
 }
 
@@ -49,7 +49,7 @@ impl Status {
         self.stopped.is_none() && self.leadership.leader.is_some()
     }
 
-    /// On the leader: up to where `node` has acknowledged what is committed.
+    /// The highest committed index that `node` has acknowledged. Only the leader knows it.
     pub(crate) fn followed(&self, node: NodeId) -> Option<u64> {
         let matched = self.matched.get(&node)?;
         let followed = self.committed_index.min(*matched);
@@ -64,7 +64,7 @@ impl Status {
     }
 }
 
-/// Whether of each set more than half are `there`.
+/// Whether `there` is true for a majority of every voter set.
 pub fn is_quorum(quorums: &[BTreeSet<NodeId>], there: impl Fn(&NodeId) -> bool) -> bool {
     let has_half =
         |set: &BTreeSet<NodeId>| 2 * set.iter().filter(|node| there(node)).count() > set.len();
@@ -78,8 +78,8 @@ pub(crate) fn quorums(membership: &Membership) -> Vec<BTreeSet<NodeId>> {
         .collect()
 }
 
-/// What openraft knows of it.
-pub(crate) struct Known {
+/// The part of the status that comes from openraft's metrics.
+pub(crate) struct RaftStatus {
     pub(crate) role: &'static str,
     pub(crate) members: Vec<Member>,
     pub(crate) voters: Vec<NodeId>,
@@ -90,7 +90,7 @@ pub(crate) struct Known {
     pub(crate) matched: BTreeMap<NodeId, u64>,
 }
 
-impl Known {
+impl RaftStatus {
     pub(crate) fn of(metrics: &RaftMetrics<Types>) -> Self {
         let membership = metrics.membership_config.membership();
         let matched = metrics.replication.iter().flatten();
@@ -112,9 +112,9 @@ impl Known {
     }
 }
 
-/// The role of who leads.
+/// The value of [`Status::role`] on a leader.
 pub(crate) const LEADER: &str = "leader";
-/// The role of who would.
+/// The value of [`Status::role`] on a candidate.
 pub(crate) const CANDIDATE: &str = "candidate";
 
 fn role(state: ServerState) -> &'static str {
@@ -127,7 +127,7 @@ fn role(state: ServerState) -> &'static str {
     }
 }
 
-/// Puts the status into the metrics. Counters of what is committed and applied follow the log's index: one entry each.
+/// Exports the status as metrics. The committed and applied counters are log indexes, so they count entries.
 pub(crate) fn measure(status: &Status) {
     metrics::gauge!("quorate_has_leader")
         .set(f64::from(u8::from(status.leadership.leader.is_some())));

@@ -9,19 +9,20 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::leadership::{Leadership, other_leader};
-use crate::proposals::{ENTRY_BYTES, ProposeError, Proposed, Proposer, Side, fits};
+use crate::proposals::{ENTRY_BYTES, Origin, ProposeError, Proposed, Proposer, fits};
 use crate::transport::Calls;
-use crate::transport::forwarder::{ProposalForwarder, pass_on};
+use crate::transport::forwarder::{ProposalForwarder, forward_to_leader};
 
-/// Pause before a new try where no change of leader is seen: as long as a commit takes, so as not to be late nor to hammer.
+/// The pause before a retry, unless the leader changes. It is about the duration of a commit, which adds little delay and avoids
+/// flooding the leader.
 const TRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// What submitting needs.
+/// Routes proposals to the local proposer or to the leader.
 #[derive(Clone)]
 pub(crate) struct Submitter {
     pub(crate) proposer: Proposer,
     pub(crate) calls: Calls,
-    pub(crate) hop: ProposalForwarder,
+    pub(crate) proposal_forwarder: ProposalForwarder,
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
@@ -40,7 +41,8 @@ impl Submitter {
         fits(bytes)?;
         loop {
             let now = leadership.borrow_and_update().clone();
-            // A proposal that fills an entry is sent alone. One that failed in a batch is retried alone, because the fault may have been another's.
+            // A proposal that fills an entry is sent alone. A failed proposal is also retried alone, because another proposal in
+            // its batch may have caused the failure.
             let goes_alone = is_unknown || bytes >= ENTRY_BYTES;
             let tried = tokio::select! {
                 tried = self.attempt(&now, &items, needs, deadline, goes_alone) => tried,
@@ -82,11 +84,13 @@ impl Submitter {
             _ if leadership.is_me => {
                 let proposer = &self.proposer;
                 proposer
-                    .propose(Side::Cluster, items, needs, deadline)
+                    .propose(Origin::Cluster, items, needs, deadline)
                     .await
             }
-            Some(leader) if goes_alone => pass_on(&self.calls, leader, items, deadline).await,
-            Some(_) => self.hop.take(items, deadline).await,
+            Some(leader) if goes_alone => {
+                forward_to_leader(&self.calls, leader, items, deadline).await
+            }
+            Some(_) => self.proposal_forwarder.take(items, deadline).await,
             None => Err(ProposeError::NotLeader { leader: None }),
         }
     }

@@ -1,11 +1,11 @@
-//! The machine's threads as consensus uses them, and what is done instead where a simulation has none to give.
+//! Chooses the threads on which Raft and its blocking work run. In a simulation, everything runs on the caller's runtime.
 
 use std::num::NonZero;
 use std::{io, thread};
 
 use tokio::task::spawn_blocking;
 
-use crate::storage::throttle::Pace;
+use crate::storage::throttle::Throttle;
 
 fn processors() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
@@ -18,19 +18,19 @@ fn of_raft(processors: usize) -> usize {
 /// Where consensus runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threads {
-    /// On a runtime of its own with this many workers, so that calls, however many, cannot hold up a heartbeat.
+    /// A dedicated runtime with this many workers, so that API load cannot delay heartbeats.
     Own(usize),
-    /// On the caller's runtime and nowhere else: a simulation runs all nodes on one, with time stopped.
+    /// The caller's runtime. A simulation runs all nodes on one runtime with a paused clock.
     Shared,
 }
 
 impl Threads {
-    /// Half of the processors, and two at most: a second thread that has to be woken on a busy processor costs more than it does.
+    /// Uses half of the processors, but at most two. On a busy processor, waking a second thread costs more than it gains.
     pub(crate) fn of_this_machine() -> Self {
         Self::Own(of_raft(processors()))
     }
 
-    /// How many threads everything else should have: one for each processor that Raft leaves.
+    /// The number of worker threads for the rest of the process: one for each processor that Raft does not use.
     #[must_use]
     pub fn beside_raft() -> usize {
         let processors = processors();
@@ -51,15 +51,15 @@ impl Threads {
         }
     }
 
-    /// How fast work that is done [`spawn_blocking`](Self::aside) may go.
+    /// The throttle for long work in [`Self::spawn_blocking`].
     #[expect(
         clippy::disallowed_methods,
-        reason = "with threads of its own, what is done aside is on no worker of a runtime"
+        reason = "with dedicated threads, blocking work does not run on a runtime worker"
     )]
-    pub(crate) fn pace(self) -> Pace {
+    pub(crate) fn throttle(self) -> Throttle {
         match self {
-            Self::Own(_) => Pace::resting_by(thread::sleep),
-            Self::Shared => Pace::FULL,
+            Self::Own(_) => Throttle::pausing_with(thread::sleep),
+            Self::Shared => Throttle::FULL,
         }
     }
 }

@@ -4,7 +4,7 @@
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::config::TICK;
-use crate::gauges::{self, OfPeers};
+use crate::gauges::{self, PeerGauge};
 use crate::membership::leader_health::Checks;
 use crate::membership::versions;
 use crate::membership::watermarks::Broadcaster;
@@ -12,10 +12,10 @@ use crate::shared::Shared;
 use crate::status::{self, Status};
 use crate::storage::snapshot::LogUsage;
 
-/// Goes on until dropped.
-pub(crate) async fn pulse(shared: &Shared) {
-    let (mut telling, mut checks) = (Broadcaster::default(), Checks::default());
-    let mut lags = OfPeers::new("quorate_peer_lag_entries");
+/// Runs the periodic work until dropped.
+pub(crate) async fn run(shared: &Shared) {
+    let (mut broadcaster, mut checks) = (Broadcaster::default(), Checks::default());
+    let mut lags = PeerGauge::new("quorate_peer_lag_entries");
     let mut newest = Newest {
         index: 0,
         since: Instant::now(),
@@ -27,25 +27,25 @@ pub(crate) async fn pulse(shared: &Shared) {
         let status = shared.status();
         status::measure(&status);
         lags.measure(&status.lags());
-        gauges::measure_want(&shared.view.state());
+        gauges::measure_unmet_demand(&shared.view.state());
         tokio::join!(
             report_heartbeats(shared),
-            report_watermarks(shared, &status, &mut telling),
+            report_watermarks(shared, &status, &mut broadcaster),
             versions::raise(shared),
-            tend_log(shared, &status, &mut newest),
+            compact_log(shared, &status, &mut newest),
             checks.check(shared, &status)
         );
     }
 }
 
-/// The newest snapshot, and since when it is that.
+/// The newest snapshot's index, and when it was first observed.
 struct Newest {
     index: u64,
     since: Instant,
 }
 
-/// Begins a snapshot, or gives up old entries, where the log takes too much. Entries alone are counted by openraft.
-async fn tend_log(shared: &Shared, status: &Status, newest: &mut Newest) {
+/// Triggers a snapshot or a purge if the log exceeds its size or age limits. openraft enforces the limit on entry count.
+async fn compact_log(shared: &Shared, status: &Status, newest: &mut Newest) {
     let newest_bytes = shared.snapshots.newest().map_or(0, |kept| kept.file.length);
     let limits = &shared.config.log_limits.beside(newest_bytes);
     if newest.index != status.snapshot_index {
@@ -62,7 +62,7 @@ async fn tend_log(shared: &Shared, status: &Status, newest: &mut Newest) {
         fresh_from: shared.log.within(limits.fresh_bytes),
         kept_from: shared.log.within(limits.kept_bytes),
     };
-    // Where Raft is over, so is this node, and others say why.
+    // The triggers fail only if Raft has stopped, which is reported elsewhere.
     if let Some(why) = log.snapshot_due(limits) {
         tracing::debug!(why, ?log, "a snapshot is due");
         let _ = shared.raft.trigger().snapshot().await;
@@ -73,9 +73,9 @@ async fn tend_log(shared: &Shared, status: &Status, newest: &mut Newest) {
     }
 }
 
-async fn report_watermarks(shared: &Shared, status: &Status, telling: &mut Broadcaster) {
+async fn report_watermarks(shared: &Shared, status: &Status, broadcaster: &mut Broadcaster) {
     let may_receive = shared.admitted_by.lock().clone();
-    telling
+    broadcaster
         .broadcast(
             shared.log.promised(),
             &status.members,
@@ -91,21 +91,21 @@ async fn report_heartbeats(shared: &Shared) {
     if now.is_me {
         let now = Instant::now();
         shared
-            .contacts
-            .take_in(shared.contacts.take_notes(now), now);
+            .heartbeats
+            .record(shared.heartbeats.take_unreported(now), now);
         let state = shared.view.state();
         shared
-            .contacts
+            .heartbeats
             .retain(|instance| state.instance(instance).is_some());
     } else if let Some(leader) = &now.leader {
-        let notes = shared.contacts.take_notes(Instant::now());
-        if notes.is_empty() {
+        let reports = shared.heartbeats.take_unreported(Instant::now());
+        if reports.is_empty() {
             return;
         }
         // A lost report is repeated with the next heartbeat, and the leader's timeout spans many of them.
-        let told = timeout(TICK, shared.submitter.calls.heard(leader, &notes, TICK)).await;
-        if !matches!(told, Ok(Ok(()))) {
-            tracing::debug!(%leader, instances = notes.len(), "the liveness of agents could not be sent to the leader");
+        let sent = timeout(TICK, shared.submitter.calls.heard(leader, &reports, TICK)).await;
+        if !matches!(sent, Ok(Ok(()))) {
+            tracing::debug!(%leader, instances = reports.len(), "the liveness of agents could not be sent to the leader");
         }
     }
 }

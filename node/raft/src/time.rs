@@ -1,8 +1,8 @@
 //! The cluster's time, which a leader stamps on entries. It never goes back and never stops.
 //!
-//! The state's time only rises, and wall clocks jump: a clock that was briefly ahead would stop the state's time until all others had caught up, and
-//! nothing would become due meanwhile. So while the wall clock is behind, time advances by the monotonic clock at half speed: timers still fire,
-//! later, and the wall clock catches up.
+//! The state's time only increases, but wall clocks can jump. A clock that was briefly ahead would freeze the state's time until
+//! the wall clocks caught up, and no timer would fire meanwhile. So while the wall clock is behind, time advances at half the
+//! speed of the monotonic clock. Timers still fire, though later, and the wall clock catches up.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::clock::Clock;
 /// The factor by which time slows down while the wall clock is behind it.
 const SLOWER: u32 = 2;
 
-/// A clock that shows `wall`, or what goes on from the time that was `reached`.
+/// Returns the cluster's clock. It follows `wall`, but never goes back and is never behind `reached`, the state's time.
 pub(crate) fn of_cluster(
     wall: Clock,
     reached: impl Fn() -> Millis + Send + Sync + 'static,

@@ -26,7 +26,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// What applying an entry answers: one outcome for each item of the entry, none for Raft's own entries.
+/// The result of applying an entry: one outcome per item. Empty for Raft's own entries.
 pub(crate) type Response = Vec<quorate_core::Outcome>;
 
 /// How to reach a node; part of the replicated membership.
@@ -47,7 +47,7 @@ impl fmt::Display for Member {
 /// A snapshot body: a complete, verified file on this node's disk. Holders of the value may read the file, not change it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotFile {
-    /// Where the file lies.
+    /// The file's path.
     pub(crate) path: PathBuf,
     /// Its length in bytes.
     pub(crate) length: u64,
@@ -68,7 +68,7 @@ openraft::declare_raft_types!(
 pub(crate) type LogId = alias::LogIdOf<Types>;
 /// The node that this one voted for or follows, and whether a quorum granted the vote.
 pub(crate) type Vote = alias::VoteOf<Types>;
-/// One slot of the log.
+/// A log entry.
 pub(crate) type Entry = alias::EntryOf<Types>;
 /// A log entry's content: nothing, a command, or a membership.
 pub(crate) type Payload = alias::PayloadOf<Types>;

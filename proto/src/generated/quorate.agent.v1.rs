@@ -14,7 +14,7 @@ pub struct Certificate {
     /// set if proxies answer ACME challenges for its names
     #[prost(string, tag = "5")]
     pub acme_thumbprint: ::prost::alloc::string::String,
-    /// of those challenges. Empty from a node that does not record them: every token is answered
+    /// the tokens of those challenges. If the node does not record them, this is empty and every token is answered
     #[prost(string, repeated, tag = "6")]
     pub acme_tokens: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// 0: unknown
@@ -167,7 +167,7 @@ pub struct ProxyStatus {
     /// it has a balancer's listener or connection
     #[prost(bool, tag = "5")]
     pub is_serving: bool,
-    /// those that differ from its votes in the table
+    /// the health check results that differ from this proxy's votes in the table
     #[prost(message, repeated, tag = "6")]
     pub verdicts: ::prost::alloc::vec::Vec<Verdict>,
 }
@@ -193,7 +193,7 @@ pub struct Cidr {
     #[prost(uint32, tag = "2")]
     pub prefix: u32,
 }
-/// What an agent that can join the task network says when it registers.
+/// Sent at registration by an agent that can join the task network.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkOffer {
     /// where other instances send it vxlan packets
@@ -278,7 +278,7 @@ pub mod table_entry {
         HostedZoneJson(::prost::alloc::string::String),
         #[prost(string, tag = "21")]
         RecordSetJson(::prost::alloc::string::String),
-        /// one with an address, which an older proxy would serve on all
+        /// a listener bound to one address, which an older proxy would wrongly serve on all addresses
         #[prost(string, tag = "22")]
         BoundListenerJson(::prost::alloc::string::String),
     }
@@ -420,12 +420,12 @@ pub struct RepositoryFile {
     /// `config`, or a directory and the file's hash
     #[prost(string, tag = "4")]
     pub path: ::prost::alloc::string::String,
-    /// of a read, which may end beyond the file
+    /// the start of the range to read; the range may end beyond the file
     #[prost(uint64, tag = "5")]
     pub start: u64,
     #[prost(uint64, tag = "6")]
     pub end: u64,
-    /// of a write
+    /// the content to write
     #[prost(bytes = "bytes", tag = "7")]
     pub data: ::prost::bytes::Bytes,
 }
@@ -447,7 +447,7 @@ pub struct FileCheck {
     #[prost(bool, tag = "1")]
     pub is_damaged: bool,
 }
-/// It can be done again from its start.
+/// One step of a volume job. A step can safely be repeated from its start.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeStep {
     #[prost(string, tag = "1")]
@@ -469,7 +469,7 @@ pub struct VolumeStep {
     pub before: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "8")]
     pub after: ::core::option::Option<::prost::alloc::string::String>,
-    /// in which they run
+    /// the container in which the shell commands run
     #[prost(string, optional, tag = "9")]
     pub container: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "10")]
@@ -550,7 +550,7 @@ pub struct StepVolume {
     /// if there are any, the repository must exist
     #[prost(string, repeated, tag = "6")]
     pub kept_snapshots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// whose snapshots PRUNE deletes
+    /// the jobs whose snapshots PRUNE deletes
     #[prost(string, repeated, tag = "7")]
     pub forgotten_jobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// a new backup could reuse a damaged file, so it is read back first
@@ -574,7 +574,7 @@ pub struct StepVolume {
     /// PRUNE verifies these again once a later backup has stored their missing data
     #[prost(string, repeated, tag = "14")]
     pub damaged_snapshots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// of a new snapshot, besides the job's id
+    /// the tags of a new snapshot, besides the job's id
     #[prost(string, repeated, tag = "15")]
     pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1297,7 +1297,7 @@ pub mod to_agent {
         /// the control plane's members changed
         #[prost(message, tag = "6")]
         Nodes(super::Nodes),
-        /// the agent's own, sent back at once: so either side hears the other's silence
+        /// echoes the agent's heartbeat at once, so that each side can detect a dead connection
         #[prost(message, tag = "7")]
         Heartbeat(super::Heartbeat),
         #[prost(message, tag = "8")]
@@ -1314,7 +1314,7 @@ pub struct Register {
     /// short name or ARN; empty means "default"
     #[prost(string, tag = "1")]
     pub cluster: ::prost::alloc::string::String,
-    /// empty on the first life; afterwards what Welcome gave ("mi-" and 17 hex digits)
+    /// empty at the first registration; afterwards the id from Welcome ("mi-" and 17 hex digits)
     #[prost(string, tag = "2")]
     pub instance_id: ::prost::alloc::string::String,
     /// made once by the agent, kept with the identity; makes the first registration idempotent
@@ -1347,7 +1347,7 @@ pub struct Register {
     /// absent: the instance stays off the task network
     #[prost(message, optional, tag = "14")]
     pub network: ::core::option::Option<NetworkOffer>,
-    /// of the last Welcome, if that cluster has several nodes; a founder of it that has founded again refuses
+    /// from the last Welcome, if that cluster has several nodes; a former founder that has created a new cluster rejects the agent
     #[prost(string, tag = "15")]
     pub raft_cluster_id: ::prost::alloc::string::String,
     /// absent from an agent of an older release, whose newest session always wins
@@ -1357,7 +1357,7 @@ pub struct Register {
     #[prost(uint64, tag = "17")]
     pub round_trip_ms: u64,
 }
-/// Tells an agent from a clone that has a copy of its identity. An agent makes a new claim when its boot, directory or address changes.
+/// Distinguishes an agent from a clone with a copy of its identity. An agent makes a new claim when its boot, directory or address changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Claim {
     /// random
@@ -1436,10 +1436,10 @@ pub struct Welcome {
     pub cluster_arn: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
     pub incarnation: u64,
-    /// how often the agent must speak
+    /// the interval between the agent's heartbeats
     #[prost(uint64, tag = "5")]
     pub heartbeat_ms: u64,
-    /// how long either side waits before it gives the stream up
+    /// either side closes the stream after this long without a message
     #[prost(uint64, tag = "6")]
     pub silence_ms: u64,
     #[prost(message, optional, tag = "7")]
@@ -1451,7 +1451,7 @@ pub struct Welcome {
     pub superseded: ::prost::alloc::vec::Vec<Superseded>,
     #[prost(bool, tag = "10")]
     pub has_network: bool,
-    /// why the offer was not taken
+    /// why the agent's NetworkOffer was declined
     #[prost(string, tag = "11")]
     pub network_problem: ::prost::alloc::string::String,
     /// the endpoint table follows, also without has_network
@@ -1533,7 +1533,7 @@ pub mod refused {
         }
     }
 }
-/// Everything this instance must run or must stop. A container of ours that is named in no assignment is an orphan: stop it.
+/// All tasks that this instance must run or stop. A Quorate container that is in no assignment is an orphan, and the agent stops it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FullSet {
     #[prost(uint64, tag = "1")]
@@ -1584,7 +1584,7 @@ pub struct Assignment {
     pub containers: ::prost::alloc::vec::Vec<Container>,
     #[prost(string, tag = "12")]
     pub group: ::prost::alloc::string::String,
-    /// of the instance, when it was assigned
+    /// the instance's incarnation when the task was assigned
     #[prost(uint64, tag = "13")]
     pub incarnation: u64,
     /// lastStatus as the control plane has it; a task known to have run is not started anew
@@ -1676,7 +1676,7 @@ pub struct Container {
     /// absent: nothing is checked, whatever the image says
     #[prost(message, optional, tag = "19")]
     pub health_check: ::core::option::Option<HealthCheck>,
-    /// how many; the agent decides which
+    /// the number of GPUs; the agent chooses the devices
     #[prost(int64, tag = "20")]
     pub gpus: i64,
     /// further members of the container definition, as the ECS API has them; empty if none is set
@@ -1691,7 +1691,7 @@ pub struct Container {
     #[prost(bool, tag = "24")]
     pub is_in_registry: bool,
 }
-/// ECS's, with its defaults filled in: all numbers are above zero but start_period_s.
+/// An ECS health check with its defaults filled in. All numbers except the start period are above zero.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HealthCheck {
     /// CMD and words, or CMD-SHELL and a line
@@ -1770,7 +1770,7 @@ pub struct Heartbeat {
     #[prost(uint64, tag = "17")]
     pub cluster_time_ms: u64,
 }
-/// `problem` keeps tasks from starting, and `warning` will become one. Each is empty if there is none.
+/// A `problem` keeps tasks from starting, and a `warning` will become a problem. Each is empty if there is none.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MachineHealth {
     #[prost(string, tag = "1")]
@@ -1948,7 +1948,7 @@ pub struct Ack {
 pub struct TaskObserved {
     #[prost(string, tag = "1")]
     pub task_id: ::prost::alloc::string::String,
-    /// PENDING | RUNNING | STOPPED, what the containers together amount to
+    /// PENDING | RUNNING | STOPPED, derived from the statuses of the task's containers
     #[prost(string, tag = "2")]
     pub status: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "3")]
@@ -1960,7 +1960,7 @@ pub struct TaskObserved {
     pub pull_stopped_ms: i64,
     #[prost(int64, tag = "6")]
     pub execution_stopped_ms: i64,
-    /// ECS's, where the agent knows it: TaskFailedToStart | EssentialContainerExited
+    /// the ECS stop code, if the agent knows it: TaskFailedToStart | EssentialContainerExited
     #[prost(string, tag = "7")]
     pub stop_code: ::prost::alloc::string::String,
     /// stoppedReason, where the agent knows it
@@ -1989,10 +1989,10 @@ pub struct ContainerObserved {
     pub image_digest: ::prost::alloc::string::String,
     #[prost(string, tag = "8")]
     pub bind_ip: ::prost::alloc::string::String,
-    /// UNKNOWN | HEALTHY | UNHEALTHY; empty: there is nothing to say
+    /// UNKNOWN | HEALTHY | UNHEALTHY; empty if there is no health status
     #[prost(string, tag = "9")]
     pub health: ::prost::alloc::string::String,
-    /// of one that ended, and not with 0: the end of what it printed
+    /// the end of the container's output, if it exited with a nonzero code
     #[prost(string, tag = "10")]
     pub last_output: ::prost::alloc::string::String,
 }

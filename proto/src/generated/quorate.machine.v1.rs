@@ -4,7 +4,7 @@ pub struct CertifyRequest {
     /// needed unless the cluster knows the key
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
-    /// with these two, an agent that ran without a token keeps its instance
+    /// together with the registration token, lets an agent that ran without a join token keep its instance
     #[prost(string, tag = "2")]
     pub instance_id: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -41,7 +41,7 @@ pub struct InviteReply {
     pub region: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub account: ::prost::alloc::string::String,
-    /// those that nodes share and that are not the defaults, as a JSON object of flags
+    /// the cluster-wide settings that differ from the defaults, as a JSON object of flags
     #[prost(string, tag = "4")]
     pub settings: ::prost::alloc::string::String,
 }

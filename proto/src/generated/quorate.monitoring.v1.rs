@@ -60,7 +60,7 @@ pub struct NodeReply {
     #[prost(string, repeated, tag = "8")]
     pub audit_lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// An empty text matches every line, and another those whose member contains it.
+/// An empty filter matches every audit line. Any other filter matches the lines whose field contains that text.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditQuery {
     #[prost(uint64, tag = "1")]
@@ -121,7 +121,7 @@ pub struct BlockHeader {
     pub max_time_ms: i64,
     #[prost(int64, tag = "7")]
     pub ingested_ms: i64,
-    /// of the payload before compression
+    /// the size of the payload before compression
     #[prost(uint32, tag = "8")]
     pub raw_bytes: u32,
     /// the container has ended, and this is the end of its output

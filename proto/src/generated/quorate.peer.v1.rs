@@ -5,7 +5,7 @@ pub struct JoinRequest {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub node: u64,
-    /// follows from the token's secret; whoever hears it cannot open the key
+    /// derived from the token's secret; an eavesdropper cannot use it to decrypt the key
     #[prost(bytes = "bytes", tag = "3")]
     pub proof: ::prost::bytes::Bytes,
     #[prost(string, tag = "4")]
@@ -19,15 +19,15 @@ pub struct JoinRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinReply {
-    /// why, and what to do; empty: it was let in
+    /// the reason for a rejection and its remedy; empty if the node was admitted
     #[prost(string, tag = "1")]
     pub refused: ::prost::alloc::string::String,
-    /// nobody could decide now
+    /// no node can decide at the moment, so the caller should retry
     #[prost(bool, tag = "2")]
     pub try_again: bool,
     #[prost(message, repeated, tag = "3")]
     pub members: ::prost::alloc::vec::Vec<Member>,
-    /// the deployment's secret, sealed with the token's
+    /// the deployment's secret, encrypted with the token's secret
     #[prost(bytes = "bytes", tag = "4")]
     pub key: ::prost::bytes::Bytes,
     /// the content of security.json, without which the node could not reach the others
@@ -48,7 +48,7 @@ pub struct BackupStatus {
     /// when the newest backup was last known to be current; 0: there is none
     #[prost(uint64, tag = "2")]
     pub checked_at_ms: u64,
-    /// of the last attempt
+    /// the error of the last attempt
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
     #[prost(uint64, tag = "4")]
@@ -65,10 +65,10 @@ pub struct StatusReply {
     pub term: u64,
     #[prost(uint64, tag = "4")]
     pub applied_index: u64,
-    /// of the state at applied_index, hexadecimal
+    /// the digest of the state at the applied index, in hexadecimal
     #[prost(string, tag = "5")]
     pub digest: ::prost::alloc::string::String,
-    /// of the program
+    /// the version of the node's program
     #[prost(string, tag = "6")]
     pub version: ::prost::alloc::string::String,
     /// the newest version of the state that the program knows
@@ -77,10 +77,10 @@ pub struct StatusReply {
     /// the end of its log
     #[prost(uint64, tag = "8")]
     pub last_index: u64,
-    /// what it holds on disk
+    /// the node's disk usage
     #[prost(uint64, tag = "9")]
     pub disk_bytes: u64,
-    /// by its own clock
+    /// the node's start time, by its own clock
     #[prost(uint64, tag = "10")]
     pub started_at_ms: u64,
     /// as in VitalsReply
@@ -88,25 +88,25 @@ pub struct StatusReply {
     pub has_slow_disk: bool,
     #[prost(uint64, tag = "12")]
     pub wall_ms: u64,
-    /// empty from a program that does not say it
+    /// empty from an older release
     #[prost(string, tag = "13")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// of the settings on its disk
+    /// the revision of the security settings on the node's disk
     #[prost(uint64, tag = "14")]
     pub security_revision: u64,
     #[prost(bool, tag = "15")]
     pub requires_node_tls: bool,
     #[prost(message, repeated, tag = "16")]
     pub plain_callers: ::prost::alloc::vec::Vec<PlainCaller>,
-    /// absent if it makes none
+    /// absent if the node makes no periodic backups
     #[prost(message, optional, tag = "17")]
     pub backup: ::core::option::Option<BackupStatus>,
-    /// of the file system of its data directory
+    /// the free space on the file system of the node's data directory
     #[prost(uint64, tag = "18")]
     pub disk_free_bytes: u64,
     #[prost(uint64, tag = "19")]
     pub disk_total_bytes: u64,
-    /// of its tls-cert, if it has one
+    /// the validity of the node's tls-cert, if that is set
     #[prost(message, optional, tag = "20")]
     pub certificate: ::core::option::Option<Validity>,
 }
@@ -150,7 +150,7 @@ pub struct SubmitRequest {
     /// the term in which the sender believes the receiver leads
     #[prost(uint64, tag = "8")]
     pub leader_term: u64,
-    /// in a Session: the call's own, from 1
+    /// the call's sequence number within a Session, starting at 1
     #[prost(uint64, tag = "9")]
     pub number: u64,
     #[prost(string, tag = "10")]
@@ -171,25 +171,25 @@ pub struct SubmitReply {
     pub not_leader: bool,
     #[prost(string, tag = "4")]
     pub leader_hint: ::prost::alloc::string::String,
-    /// of the state that a success shows; 0: of none
+    /// the log index of the state that a successful response reflects, or 0
     #[prost(uint64, tag = "5")]
     pub index: u64,
-    /// in a Session: of the call that this answers
+    /// within a Session, the sequence number of the call that this answers
     #[prost(uint64, tag = "6")]
     pub number: u64,
-    /// in a Session: it may have been carried out or not (Submit fails instead)
+    /// within a Session, the call may or may not have taken effect (Submit returns an error instead)
     #[prost(bool, tag = "7")]
     pub outcome_unknown: bool,
-    /// the receiver takes no more calls, and has not looked at this one; status and body say so as well
+    /// the receiver is overloaded and did not process the call; status and body also say so
     #[prost(bool, tag = "8")]
     pub no_room: bool,
 }
-/// What waits together travels together, in either direction.
+/// A batch of forwarded calls. Responses are batched in the same way.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Calls {
     #[prost(message, repeated, tag = "1")]
     pub calls: ::prost::alloc::vec::Vec<SubmitRequest>,
-    /// numbers of earlier calls that nobody waits for any more
+    /// the numbers of earlier calls whose callers have stopped waiting
     #[prost(uint64, repeated, tag = "2")]
     pub given_up: ::prost::alloc::vec::Vec<u64>,
 }
@@ -282,7 +282,7 @@ pub struct AppendRequest {
     #[prost(bool, tag = "7")]
     pub heartbeat: bool,
 }
-/// One reply a request, in the order of requests, sent when the entries are on the follower's disk. Conflict and higher_vote end the stream.
+/// One reply per request, in request order, sent once the entries are durable. A conflict or a higher vote ends the stream.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendReply {
     #[prost(oneof = "append_reply::Result", tags = "1, 2, 3")]
@@ -331,7 +331,7 @@ pub struct VoteReply {
     #[prost(message, optional, tag = "3")]
     pub last: ::core::option::Option<LogId>,
 }
-/// First the header, then the snapshot file as it lies on the sender's disk; its own checksums are checked before it is installed.
+/// A snapshot transfer is this header, followed by the snapshot file. The file's checksums are verified before it is installed.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SnapshotHeader {
     #[prost(message, optional, tag = "1")]
@@ -346,7 +346,7 @@ pub struct SnapshotHeader {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(uint64, tag = "6")]
     pub target: u64,
-    /// the data begins here: what lies before it is at the receiver
+    /// the file offset at which the data begins; the receiver already has the earlier bytes
     #[prost(uint64, tag = "7")]
     pub offset: u64,
 }
@@ -468,16 +468,16 @@ pub struct HeardReply {
     #[prost(bool, tag = "1")]
     pub not_leader: bool,
 }
-/// What a node's disk holds for certain. Of one store, neither the vote nor what is held ever goes back.
+/// A node's durable watermarks. For a given store, neither the vote nor the held entry ever decreases.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Promised {
-    /// drawn when the data directory was created
+    /// a random id generated when the data directory was created
     #[prost(string, tag = "1")]
     pub store_id: ::prost::alloc::string::String,
-    /// the last one
+    /// the node's last vote
     #[prost(message, optional, tag = "2")]
     pub vote: ::core::option::Option<Vote>,
-    /// the last entry on disk that is known to be committed, and so can never be cut off
+    /// the last entry on disk that is known to be committed, and so is never truncated
     #[prost(message, optional, tag = "3")]
     pub held: ::core::option::Option<LogId>,
 }
@@ -491,7 +491,7 @@ pub struct AdmitRequest {
     pub store_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "4")]
     pub vote: ::core::option::Option<Vote>,
-    /// what was found on disk
+    /// the end of the sender's log at startup
     #[prost(message, optional, tag = "5")]
     pub end: ::core::option::Option<LogId>,
     #[prost(string, tag = "6")]
@@ -507,18 +507,18 @@ pub struct AdmitReply {
     pub initialized: bool,
     #[prost(uint64, tag = "4")]
     pub node: u64,
-    /// who answers
+    /// identifies the responding node
     #[prost(string, tag = "5")]
     pub store_id: ::prost::alloc::string::String,
-    /// the sender is no member any more
+    /// the sender has been removed from the cluster
     #[prost(bool, tag = "6")]
     pub removed: bool,
     #[prost(string, tag = "7")]
     pub region: ::prost::alloc::string::String,
-    /// what ARNs say at the node that answers
+    /// the responding node's region and account
     #[prost(string, tag = "8")]
     pub account: ::prost::alloc::string::String,
-    /// up to where the sender is known to have had the committed log
+    /// the highest committed index that the sender is known to have stored
     #[prost(uint64, optional, tag = "9")]
     pub followed: ::core::option::Option<u64>,
     #[prost(bool, tag = "10")]
@@ -562,13 +562,13 @@ pub struct VitalsRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VitalsReply {
-    /// its last writes took longer than an election
+    /// the node's recent writes took longer than the election timeout
     #[prost(bool, tag = "1")]
     pub has_slow_disk: bool,
     #[prost(uint64, tag = "2")]
     pub wall_ms: u64,
 }
-/// What a node remembers of the others; a value of its catalogue.
+/// The watermarks of a node's peers, as stored in its catalogue.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Witnessed {
     #[prost(btree_map = "uint64, message", tag = "1")]
@@ -585,7 +585,7 @@ pub mod raft_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Spoken between consensus rooms.
+    /// The calls between the Raft layers of two nodes.
     #[derive(Debug, Clone)]
     pub struct RaftClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1008,7 +1008,7 @@ pub mod raft_server {
             request: tonic::Request<super::VitalsRequest>,
         ) -> std::result::Result<tonic::Response<super::VitalsReply>, tonic::Status>;
     }
-    /// Spoken between consensus rooms.
+    /// The calls between the Raft layers of two nodes.
     #[derive(Debug)]
     pub struct RaftServer<T> {
         inner: Arc<T>,
@@ -1661,7 +1661,7 @@ pub mod relay_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Spoken between gateways: one call, one hop.
+    /// The calls between the API gateways of two nodes. An API call is forwarded over a single hop.
     #[derive(Debug, Clone)]
     pub struct RelayClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1867,7 +1867,7 @@ pub mod relay_server {
             request: tonic::Request<super::JoinRequest>,
         ) -> std::result::Result<tonic::Response<super::JoinReply>, tonic::Status>;
     }
-    /// Spoken between gateways: one call, one hop.
+    /// The calls between the API gateways of two nodes. An API call is forwarded over a single hop.
     #[derive(Debug)]
     pub struct RelayServer<T> {
         inner: Arc<T>,

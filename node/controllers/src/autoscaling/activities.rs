@@ -8,14 +8,15 @@ use quorate_services::request::derived_id;
 
 use super::decide::Decision;
 
-/// For each target.
+/// The number of activities retained for each target.
 const KEPT: u64 = 50;
 
 fn part(number: u64) -> String {
     format!("{number:012}")
 }
 
-/// Records a change of the desired count from `from`, or that the maximum prevents one. The caller puts the target.
+/// Records that the desired count changed from `from`, or that the maximum capacity prevented a change. The caller must write
+/// `target` to `changes`.
 pub(super) fn add(
     target: &mut Record<Target>,
     from: u64,

@@ -8,13 +8,14 @@ const SCALE_IN_MARGIN: f64 = 0.9;
 /// CloudWatch invokes the policy of an alarm once a minute.
 const STEP_EVERY_MS: u64 = 60_000;
 
+/// A service's current task counts and scaling limits.
 pub(super) struct Situation {
     pub(super) now: Millis,
     pub(super) desired: u64,
     pub(super) running: u64,
     pub(super) min: u64,
     pub(super) max: u64,
-    /// Neither suspended, nor held by a deployment.
+    /// False while scale-in is suspended or a deployment is in progress.
     pub(super) may_scale_in: bool,
     pub(super) may_scale_out: bool,
 }
@@ -25,11 +26,11 @@ pub(super) struct Tracking {
     pub(super) metric: String,
     pub(super) target: f64,
     pub(super) period_ms: u64,
-    /// The newest first, over the time that a scale-in looks back.
+    /// The metric's value for each period of the scale-in window, newest first.
     pub(super) values: Vec<Option<f64>>,
-    /// How many of them a scale-out looks at.
+    /// How many of the newest values a scale-out considers.
     pub(super) recent: usize,
-    /// The tasks that ran during all of those.
+    /// The number of tasks that ran throughout the `recent` periods.
     pub(super) tasks: u64,
     pub(super) out_cooldown_ms: u64,
     /// `None` if its scale-in is disabled.
@@ -39,7 +40,7 @@ pub(super) struct Tracking {
 #[derive(Clone, Copy)]
 pub(super) enum Adjustment {
     By(i64),
-    /// With the least number of tasks.
+    /// A change in percent, and the minimum number of tasks to add or remove.
     Percent(i64, u64),
     To(u64),
 }
@@ -47,7 +48,7 @@ pub(super) enum Adjustment {
 /// A step policy that an alarm invokes.
 pub(super) struct Triggered {
     pub(super) name: String,
-    /// With the alarm's figures.
+    /// The cause to record, including the alarm's value and threshold.
     pub(super) cause: String,
     pub(super) adjustment: Adjustment,
     pub(super) has_data: bool,
@@ -56,16 +57,16 @@ pub(super) struct Triggered {
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Decision {
-    /// The current count only if the maximum prevents a scale-out.
+    /// The new desired count. It equals the current count only if the maximum prevents a scale-out.
     pub(super) desired: u64,
     pub(super) cause: String,
 }
 
-/// What one policy asks for.
-struct Wish<'a> {
+/// The task count that one policy recommends.
+struct Recommendation<'a> {
     policy: &'a str,
     count: u64,
-    /// The count that it was computed from.
+    /// The task count from which `count` was computed.
     base: u64,
     cause: String,
 }
@@ -79,16 +80,19 @@ pub(super) fn decide(
 ) -> Option<Decision> {
     let (step_outs, step_ins): (Vec<_>, Vec<_>) = steps
         .iter()
-        .filter_map(|step| step.wish(now, memory))
-        .partition(|wish| wish.count > now.desired);
+        .filter_map(|step| step.recommendation(now, memory))
+        .partition(|recommendation| recommendation.count > now.desired);
     let out = tracking
         .iter()
         .filter_map(|one| one.scale_out(now, memory))
         .chain(step_outs)
-        .max_by_key(|wish| wish.count);
-    let (wish, desired) = if let Some(wish) = out {
-        let desired = wish.count.clamp(now.min, now.max).max(now.desired);
-        now.may_scale_out.then_some((wish, desired))?
+        .max_by_key(|recommendation| recommendation.count);
+    let (recommendation, desired) = if let Some(recommendation) = out {
+        let desired = recommendation
+            .count
+            .clamp(now.min, now.max)
+            .max(now.desired);
+        now.may_scale_out.then_some((recommendation, desired))?
     } else if now.may_scale_out && steps.iter().any(Triggered::grows) {
         // An alarm still wants more tasks, and only waits for its cooldown.
         return None;
@@ -98,13 +102,13 @@ pub(super) fn decide(
             .filter(|one| one.in_cooldown_ms.is_some())
             .map(|one| one.scale_in(now, memory))
             .collect();
-        let wish = agreed
+        let recommendation = agreed
             .into_iter()
             .flatten()
             .chain(step_ins)
-            .max_by_key(|wish| wish.count)?;
-        let desired = wish.count.clamp(now.min, now.max);
-        (now.may_scale_in && desired < now.desired).then_some((wish, desired))?
+            .max_by_key(|recommendation| recommendation.count)?;
+        let desired = recommendation.count.clamp(now.min, now.max);
+        (now.may_scale_in && desired < now.desired).then_some((recommendation, desired))?
     };
     if desired == now.desired {
         memory
@@ -112,28 +116,30 @@ pub(super) fn decide(
             .is_none()
             .then(|| memory.at_max = Some(now.now))?;
     } else {
-        memory
-            .scaled
-            .insert(wish.policy.to_owned(), (now.now, wish.base));
+        memory.scaled.insert(
+            recommendation.policy.to_owned(),
+            (now.now, recommendation.base),
+        );
         memory.observe(desired, now.now);
     }
-    let limit = if desired == wish.count {
+    let limit = if desired == recommendation.count {
         String::new()
     } else {
         format!(
             "; it asks for {}, and the capacity is limited to between {} and {}",
-            wish.count, now.min, now.max
+            recommendation.count, now.min, now.max
         )
     };
     Some(Decision {
         desired,
-        cause: wish.cause + &limit,
+        cause: recommendation.cause + &limit,
     })
 }
 
 impl Tracking {
-    /// During the cooldown, only a load that needs more than the last scale-out added counts.
-    fn scale_out(&self, now: &Situation, memory: &Memory) -> Option<Wish<'_>> {
+    /// Recommends a scale-out if the metric exceeds its target. During the cooldown, the load must need more tasks than the last
+    /// scale-out added.
+    fn scale_out(&self, now: &Situation, memory: &Memory) -> Option<Recommendation<'_>> {
         let recent: Vec<f64> = self
             .values
             .iter()
@@ -148,10 +154,10 @@ impl Tracking {
         let before = memory
             .cooling(&self.name, self.out_cooldown_ms, now.now)
             .unwrap_or(u64::MAX);
-        // From no tasks, as for a queue, the metric stands for one.
+        // When scaling from zero tasks, as for a queue, treat the metric as the load of one task.
         let base = self.tasks.min(before).min(now.desired).max(1);
         let count = (base as f64 * value / self.target).ceil() as u64;
-        (count > now.desired && value > self.target).then(|| Wish {
+        (count > now.desired && value > self.target).then(|| Recommendation {
             policy: &self.name,
             count,
             base,
@@ -159,8 +165,9 @@ impl Tracking {
         })
     }
 
-    /// Needs a value for every period, all of them at the current count. If fewer tasks run, as in a full cluster, the load is overestimated.
-    fn scale_in(&self, now: &Situation, memory: &Memory) -> Option<Wish<'_>> {
+    /// Recommends a scale-in. Every period must have a value that was measured at the current desired count. If fewer tasks run,
+    /// as in a full cluster, the load is overestimated.
+    fn scale_in(&self, now: &Situation, memory: &Memory) -> Option<Recommendation<'_>> {
         let wait_ms = self
             .in_cooldown_ms?
             .max(self.values.len() as u64 * self.period_ms);
@@ -172,7 +179,7 @@ impl Tracking {
             .iter()
             .try_fold(0.0, |peak: f64, value| Some(peak.max((*value)?)))?;
         let count = (now.desired as f64 * peak / (self.target * SCALE_IN_MARGIN)).ceil() as u64;
-        (count < now.desired).then(|| Wish {
+        (count < now.desired).then(|| Recommendation {
             policy: &self.name,
             count,
             base: now.desired,
@@ -202,11 +209,12 @@ impl Triggered {
         )
     }
 
-    /// During the cooldown a scale-out counts from the capacity before the last one, and a scale-in waits.
-    fn wish(&self, now: &Situation, memory: &Memory) -> Option<Wish<'_>> {
+    /// Recommends the step's task count. During the cooldown, a scale-out is computed from the capacity before the previous
+    /// scaling, and a scale-in waits.
+    fn recommendation(&self, now: &Situation, memory: &Memory) -> Option<Recommendation<'_>> {
         let before = memory.cooling(&self.name, self.cooldown_ms.max(STEP_EVERY_MS), now.now);
         let base = before.map_or(now.desired, |before| before.min(now.desired));
-        // As in ECS, tasks that could not start are not added to.
+        // As in ECS, a scale-out counts from the running tasks, and ignores tasks that could not start.
         let base = if self.grows() {
             base.min(now.running)
         } else {
@@ -224,7 +232,7 @@ impl Triggered {
             .desired
             .is_some_and(|(_, since)| now.now.since_ms(since) >= STEP_EVERY_MS);
         let may_shrink = !self.grows() && before.is_none() && self.has_data && has_rested;
-        (count > now.desired || count < now.desired && may_shrink).then(|| Wish {
+        (count > now.desired || count < now.desired && may_shrink).then(|| Recommendation {
             policy: &self.name,
             count,
             base,
@@ -270,7 +278,7 @@ mod tests {
         }
     }
 
-    /// `SECOND:COUNT` of each change while the load, in percent of one task, follows `load`. New tasks take 20 s to start.
+    /// Simulates `load`, given in percent of one task, and returns each scaling as `SECOND:COUNT`. New tasks take 20 s to start.
     fn follow(load: impl Fn(u64) -> f64) -> String {
         let (mut memory, mut counts, mut values, mut changes) =
             (rested(2), vec![2; 5], Vec::new(), Vec::new());

@@ -27,11 +27,11 @@ use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 
 const EVERY_MS: u64 = 3000;
 
-/// The controller.
+/// The controller for Application Auto Scaling.
 #[derive(Default)]
 pub struct Autoscaling {
     evaluation: Option<Evaluation>,
-    /// Only for a seeded bug.
+    /// Used only by a seeded bug, which tests enable.
     has_run: bool,
 }
 
@@ -122,7 +122,7 @@ impl Evaluation {
             .collect()
     }
 
-    /// `state` is the one that it was made of, and `replies` answer its ranges.
+    /// Returns the scaling commands. `state` must be the state passed to [`Self::of`], and `replies` must answer [`Self::ranges`].
     #[must_use]
     pub fn decide(self, state: &State, replies: Vec<NodeReply>) -> Vec<Command> {
         let mut samples = Samples::merge(replies, self.ranges().len()).into_iter();
@@ -144,7 +144,7 @@ fn scale(
     (now, wall): (Millis, Millis),
 ) -> Option<Command> {
     let mut changes = Changes::default();
-    // As in AWS, a target ends with its service.
+    // As in AWS, a target is deleted with its service.
     let Some(service) = service_of(state, target.id()) else {
         changes.delete(&target);
         return Some(Command::Atomic(vec![changes.into_command()]));
@@ -236,7 +236,7 @@ fn decision(
     decide(&situation, &tracking, &steps, &mut target.memory)
 }
 
-/// It is rejected if the service has been updated since.
+/// Builds the command that sets the desired count. The command is rejected if the service is updated first.
 fn set_desired(service: &Service, desired: u64) -> Command {
     let (mut document, mut spec) = (service.document.object(), service.spec.clone());
     document.insert("desiredCount".to_owned(), desired.into());
@@ -268,7 +268,7 @@ fn apply_due_actions(target: &mut Target, now: Millis) -> bool {
         .iter()
         .filter(|_| !settings.suspended_state.scheduled_scaling_suspended)
     {
-        // A single new bound takes the other along where they would cross.
+        // If the action sets only one bound, move the other bound as needed to keep min <= max.
         let (min, max) = (
             bounds.min_capacity.map(i64::unsigned_abs),
             bounds.max_capacity.map(i64::unsigned_abs),

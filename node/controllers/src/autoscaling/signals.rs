@@ -1,4 +1,4 @@
-//! What the samples of a policy's metric mean for the decision.
+//! Selects the metric samples that each scaling policy needs, and converts them into the inputs of `decide`.
 
 use quorate_core::Millis;
 use quorate_core::balancing::{TargetSpec, rows};
@@ -12,7 +12,8 @@ use super::decide::{Adjustment, Tracking, Triggered};
 
 /// AWS's default for ECS.
 const COOLDOWN_DEFAULT_S: u64 = 300;
-/// A scale-in looks back as long as its cooldown, within these limits. Buckets of ten seconds are kept for a quarter of an hour.
+/// The minimum and maximum of the scale-in window, which otherwise equals the cooldown. Ten-second buckets are retained for only
+/// 15 minutes.
 const LOOK_BACK_S: (u64, u64) = (60, 780);
 
 /// The id of the target group that takes turns with `group` in blue/green deployments.
@@ -25,7 +26,8 @@ fn alternate_group(targets: &[TargetSpec], group: &str) -> Option<String> {
     })
 }
 
-/// The sum over the target groups. Nodes record a zero for every group of a balancer, which counts only while the service's agents report.
+/// The request rate, summed over both target groups. Nodes record a zero for every group of a load balancer, so a zero is trusted
+/// only while the service's agents report.
 fn requests_per_minute(counts: [Option<f64>; 2], is_reported: bool, period_s: i64) -> Option<f64> {
     let count = counts.into_iter().flatten().reduce(|a, b| a + b)?;
     (count > 0.0 || is_reported).then(|| count * 60.0 / period_s as f64)
@@ -40,12 +42,13 @@ pub(super) struct Signal {
     policy: Policy,
     alarm: Option<Alarm>,
     query: Query,
-    /// The query's range. For requests also that of the service's CPU, which shows that its agents report, and that of an alternate target group.
+    /// The sample ranges to read, starting with the policy's metric. A request count policy also reads the service's CPU, which
+    /// shows that its agents report, and any alternate target group.
     pub(super) ranges: Vec<SeriesRange>,
 }
 
 impl Signal {
-    /// `targets` are those of the service's newest revision.
+    /// The signal of a target tracking policy. `targets` are the load balancer targets of the service's newest revision.
     pub(super) fn tracking(policy: &Policy, targets: &[TargetSpec], now: Millis) -> Option<Self> {
         let (configuration, resource_id) = (policy.tracking.as_ref()?, &policy.target.resource_id);
         let query = tracked_metric(configuration, resource_id).ok()?;
@@ -84,7 +87,8 @@ impl Signal {
         })
     }
 
-    /// `samples` answer its ranges. `tasks_since` counts the tasks that have run since a time.
+    /// Builds the target tracking input from the `samples` of `self.ranges`. `tasks_since` counts the tasks that have been
+    /// running since a given time.
     pub(super) fn as_tracking(
         &self,
         samples: &[Samples],
@@ -145,7 +149,7 @@ impl Signal {
             alarm.condition.comparison_operator,
             Comparison::Greater | Comparison::GreaterOrEqual
         ) == (alarm.status.state_value != AlarmState::Ok);
-        // A state that no value supports, as after SetAlarmState, takes the step at the threshold.
+        // If no value supports the alarm's state, as after SetAlarmState, use the step at the threshold.
         let breach = value.map_or(0.0, |value| {
             if is_above {
                 (value - threshold).max(0.0)

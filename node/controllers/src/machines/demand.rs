@@ -9,11 +9,12 @@ pub(super) type Size = [u64; 3];
 /// One waiting task.
 pub(super) struct Demand {
     pub(super) size: Size,
-    /// What no two tasks of a machine can share, such as a fixed host port.
+    /// Resources that two tasks on one machine cannot share, such as a fixed host port.
     pub(super) exclusive: BTreeSet<String>,
 }
 
-/// The number of machines, and that of tasks too large for one. While the size of a machine is unknown, one is asked for to learn it.
+/// Returns the number of machines needed, and the number of tasks that are too large for any machine. If the machine size is
+/// unknown, requests one machine in order to learn its size.
 pub(super) fn machines_needed(mut tasks: Vec<Demand>, machine: Option<Size>) -> (usize, usize) {
     let Some(machine) = machine else {
         return (tasks.len().min(1), 0);

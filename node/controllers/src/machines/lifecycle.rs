@@ -1,11 +1,11 @@
-//! The life of one machine of a managed capacity provider.
+//! The lifecycle of one machine of a managed capacity provider.
 //!
 //! ```text
 //! CREATING -> JOINING -> RUNNING -> DRAINING -> DESTROYING
 //! ```
 //!
-//! Its row is committed before the call that creates it, and deleted after the call that destroys it has succeeded. Each call names the row's id,
-//! so any leader may repeat it, and the rows bound the number of machines that can exist.
+//! A machine's row is committed before the `create` call, and deleted after the `destroy` call succeeds. The rows therefore bound
+//! the number of machines that can exist. Each call includes the row's id, so any leader can safely repeat it.
 
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::command::InstanceAttribute;
@@ -24,17 +24,17 @@ use super::Policy;
 use crate::fleet_change::FleetChange;
 
 const BACKOFF_MAX_MS: u64 = 300_000;
-/// Without termination protection, tasks that have not left by then are stopped.
+/// The drain timeout. Without termination protection, the remaining tasks are then stopped.
 const DRAIN_MAX_MS: u64 = 3_600_000;
 
 /// A call to the operator's program or URL.
 #[derive(Clone)]
 pub struct ProviderCall {
-    /// The machine's row. A leader makes one call at a time for each.
+    /// The id of the machine's row. A leader makes one call at a time per machine.
     pub key: String,
-    /// The entry of `scaling-groups`.
+    /// The group's name in the `scaling-groups` setting.
     pub group: String,
-    /// The JSON body. That of `create` holds a join token.
+    /// The JSON body. A `create` request includes a join token.
     pub request: Value,
 }
 
@@ -84,7 +84,7 @@ pub(super) fn drain(cx: &Context<'_>, machine: &mut Record<Machine>, step: &mut 
     step.changes.put(machine);
 }
 
-/// Revokes its token and its key, so that it cannot come back.
+/// Starts to destroy a machine. Its token and its key are revoked, so that it cannot rejoin.
 fn destroy(cx: &Context<'_>, machine: &mut Machine, step: &mut FleetChange) {
     machine.enter(Status::Destroying, cx.now);
     tokens::revoke_if_kept(cx.state, &machine.token, &mut step.changes);
@@ -131,7 +131,7 @@ pub(super) fn advance(
             step.emit(
                 "MACHINE_JOIN_FAILED",
                 format!(
-                    "machine {name} has not joined within {} s and is given up",
+                    "machine {name} has not joined within {} s and will be destroyed",
                     limit_ms / 1000
                 ),
             );
@@ -142,7 +142,7 @@ pub(super) fn advance(
             step.emit(
                 "MACHINE_FAILED",
                 format!(
-                    "machine {name} has been disconnected or without its container runtime for {} s and is given up",
+                    "machine {name} has been disconnected or without its container runtime for {} s and will be destroyed",
                     limit_ms / 1000
                 ),
             );
@@ -172,7 +172,8 @@ pub(super) fn advance(
     true
 }
 
-/// A machine with a copy of a sticky volume is never given up, nor is one that a roll restarts, nor any while most are silent together.
+/// Whether a machine has been failing long enough to be destroyed. This is never true if it holds a sticky volume, if a roll is
+/// restarting it, or while most instances are disconnected.
 fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
     let failed_at = if instance.connected {
         instance.runtime_outage.as_ref().map(|outage| outage.since)
@@ -180,7 +181,7 @@ fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
         Some(instance.connection_changed_at)
     };
     let is_overdue = |since: Option<_>| since.is_some_and(|at| cx.now.since_ms(at) > limit_ms);
-    // After an outage of the control plane, tasks are lost long after their machine fell silent.
+    // Check the tasks too: after a control plane outage, they are marked lost long after their machine disconnected.
     let mut tasks = cx.state.live_tasks_on(&instance.id);
     is_overdue(failed_at)
         && tasks.all(|task| is_overdue(task.lost_at))
@@ -210,7 +211,7 @@ pub(super) fn call(cx: &Context<'_>, record: &Record<Machine>) -> Option<Provide
     })
 }
 
-/// Records the result of a call, unless the machine has moved on meanwhile.
+/// Records the result of a call, unless the machine's status has changed meanwhile.
 #[must_use]
 pub fn finish_call(
     state: &State,

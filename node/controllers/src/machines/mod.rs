@@ -24,10 +24,10 @@ pub use self::lifecycle::{ProviderCall, finish_call};
 use crate::fleet_change::FleetChange;
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
-/// Machines that one command changes, which keeps it small.
+/// The maximum number of machines that one command changes, which keeps the command small.
 const CHANGES_MAX: usize = 100;
 
-/// The controller, with this node's setting `scaling-groups`.
+/// The managed scaling controller. It holds this node's `scaling-groups` setting.
 pub struct Machines(pub BTreeMap<String, GroupLimits>);
 
 impl Controller for Machines {
@@ -69,12 +69,12 @@ impl Controller for Machines {
     }
 }
 
-/// What a node's settings say about a group, in place of an Auto Scaling group.
+/// A scaling group's limits from the node's settings. They take the place of an AWS Auto Scaling group.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupLimits {
-    /// The fewest machines.
+    /// The minimum number of machines.
     pub min: usize,
-    /// The most machines that are created, including those being destroyed.
+    /// The maximum number of machines, including those being destroyed.
     pub max: usize,
     /// A machine that takes longer to join, or is disconnected for longer, is destroyed.
     pub join_timeout_ms: u64,
@@ -118,7 +118,7 @@ impl Policy {
     }
 }
 
-/// A provider that was deleted or detached loses its machines. One whose scaling is disabled keeps them.
+/// Scales one capacity provider. A deleted or detached provider loses its machines. A provider whose scaling is disabled keeps them.
 fn reconcile(
     cx: &Context<'_>,
     provider: &CapacityProvider,
@@ -188,9 +188,9 @@ fn reconcile(
 struct Capacity<'a> {
     provider: &'a CapacityProvider,
     is_attached: bool,
-    /// Instances that take tasks, including those that the operator marked.
+    /// The instances that accept tasks, including those that the operator assigned to this provider by hand.
     usable: usize,
-    /// Those of them that cannot be removed without moving something.
+    /// The usable instances that hold volume data or run tasks other than daemons.
     busy: usize,
     /// Empty machines that the waiting tasks need.
     needed: usize,
@@ -222,7 +222,7 @@ impl<'a> Capacity<'a> {
         let size = newest.map(|has| [has.cpu_units, has.memory_mib, has.gpus]);
         let (needed, too_large) =
             machines_needed(waiting.map(|task| demand(state, task)).collect(), size);
-        // One that is only disconnected counts while it holds tasks, so a restart of its agent creates no machine.
+        // A disconnected instance still counts while it holds tasks, so that an agent restart does not create a machine.
         let usable = marked.iter().filter(|one| {
             one.status == InstanceStatus::Active && (one.takes_tasks() || is_busy(state, one))
         });
@@ -273,7 +273,7 @@ fn demand(state: &State, task: &WaitingTask) -> Demand {
     }
 }
 
-/// Returns whether a machine changed.
+/// Advances each machine's lifecycle. Returns whether any machine changed.
 fn advance_machines(
     scaling: &mut Scaling,
     cx: &Context<'_>,
@@ -298,7 +298,7 @@ fn advance_machines(
     changed > 0
 }
 
-/// Returns whether a machine changed.
+/// Creates or drains machines to reach the target capacity. Returns whether any machine changed.
 fn scale(
     scaling: &mut Scaling,
     cx: &Context<'_>,
@@ -338,10 +338,12 @@ fn scale(
     );
     scaling.problem = match () {
         () if clusters > 1 => format!(
-            "it is attached to several clusters, and only {} gets machines",
+            "the capacity provider is attached to several clusters, and only {} gets machines",
             step.cluster
         ),
-        () if pool.too_large > 0 => "waiting tasks need more than one machine has".to_owned(),
+        () if pool.too_large > 0 => {
+            "some waiting tasks need more CPU, memory or GPUs than a single machine has".to_owned()
+        }
         () if missing > 0 && pool.needed > 0 && starting + running >= max => {
             format!("tasks are waiting, and the group has its maximum of {max} machines")
         }
@@ -386,7 +388,7 @@ fn scale_in(
     step: &mut FleetChange,
 ) -> usize {
     let max = policy.limits.max;
-    // Machines beyond the maximum, or in a cluster that the provider has left, go even if they are busy.
+    // Machines beyond the maximum, or in a cluster that the provider has left, are removed even if they are busy.
     let home = pool.is_attached.then(|| step.cluster.clone());
     let strays = machines
         .iter()
@@ -425,8 +427,11 @@ fn scale_in(
     )
 }
 
-/// Drains up to `count` machines: first those outside `home`, and idle ones before busy ones. A busy one is taken only among the first `forced`, and
-/// one with a sticky volume never. In `home`, only `spare` may go, and an instance that somebody else has drained stays.
+/// Drains up to `count` machines, and returns how many. Machines outside the `home` cluster come first, and idle machines come
+/// before busy machines.
+///
+/// A busy machine is drained only if it is among the first `forced`. A machine with a sticky volume is never drained. In `home`,
+/// only `spare` machines are drained, and an instance that someone else has drained is kept.
 fn remove(
     cx: &Context<'_>,
     machines: &mut [Record<Machine>],

@@ -13,11 +13,11 @@ use quorate_services::{Context, Intent};
 use quorate_services::{access, ecs};
 
 const PAUSE_MAX_S: u64 = 15;
-/// About half a minute, in which a role's policy that is being applied arrives.
+/// The number of retries after an access denial. They take about half a minute, which allows a role's new policy to be applied.
 pub(super) const DENIALS_MAX: u64 = 5;
 
 enum Refusal {
-    /// Worth trying again until the deadline.
+    /// The cluster lacks capacity. The run is retried until its deadline.
     NoRoom(String),
     Error(Exception),
 }
@@ -62,7 +62,7 @@ pub(super) fn advance(cx: &Context<'_>, mut run: Record<Run>, step: &mut Change<
     step.changes.put(&run);
 }
 
-/// Whether the run goes ahead.
+/// Applies the overlap policy to earlier unfinished runs. Returns whether this run may start.
 fn resolve_overlap(
     cx: &Context<'_>,
     run: &mut Record<Run>,
@@ -105,7 +105,7 @@ fn resolve_overlap(
     true
 }
 
-/// Whether all that is left of the run is on instances that do not report. Waiting for it could take for ever.
+/// Whether all of the run's remaining tasks are on lost instances. Waiting for such a run could take forever.
 fn is_lost(cx: &Context<'_>, run: &Run) -> bool {
     let tasks = run.tasks.iter().filter_map(|id| cx.state.task(id));
     let mut live = tasks
@@ -149,7 +149,7 @@ fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step:
     }
 }
 
-/// Fails the run, unless the error is a denial that may still pass.
+/// Fails the run, or schedules a retry if the error is an access denial or throttling.
 pub(super) fn refuse(
     cx: &Context<'_>,
     run: &mut Record<Run>,
@@ -176,7 +176,7 @@ pub(super) fn refuse(
     );
 }
 
-/// RunTask as the target's role: all of its tasks, or none.
+/// Performs RunTask as the target's role. Places either all of the tasks or none.
 fn place(
     cx: &Context<'_>,
     invocation: &Invocation,
@@ -194,10 +194,10 @@ fn place(
         request: mint.request(),
         ..*cx
     };
-    // A missing definition is the better explanation, and a policy cannot match its revision.
+    // Resolve the definition before checking access. If it is missing, that is the more useful error, and no policy could match its revision.
     let intent = ecs::launch::run(&cx, input.clone())?;
     let mut needs = operation.needs(&cx, input.object());
-    // Quorate's own policies of a schedule are tags too, and its role need not know.
+    // Quorate's own schedule policies are stored as tags, and the role needs no permission for them.
     for need in &mut needs {
         need.is_allowed_by_default = need.action == "ecs:TagResource";
     }
@@ -209,7 +209,7 @@ fn place(
     };
     let decision = decide(cx.state, cx.request, &ask, mint);
     match decision.command {
-        // The run waits, not its tasks, so that none starts without the others.
+        // Retry the whole run instead of queueing tasks, so that no task starts without the others.
         Some(Command::StartTasks { tasks, .. } | Command::QueueTasks { tasks, .. })
             if tasks.len() < ask.count =>
         {
@@ -232,7 +232,7 @@ fn place(
     }
 }
 
-/// The run ends with `verdict` once its tasks have stopped.
+/// Stops the run's tasks. The run ends with `verdict` once they have stopped.
 fn stop(
     cx: &Context<'_>,
     run: &mut Record<Run>,

@@ -1,4 +1,5 @@
-//! Runs whose target is an API destination. The attempt is recorded before the call, so a call whose result is lost is made again. Pure.
+//! Handles scheduled runs whose target is an API destination. The attempt is recorded before the call, so a call whose result is
+//! lost is repeated. This module does no I/O.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -20,7 +21,7 @@ const LEASE_MS: u64 = 15_000;
 pub struct HttpCall {
     /// The id of its run.
     pub run: String,
-    /// With the connection's credentials.
+    /// The request, including the connection's credentials.
     pub request: http::Request<Bytes>,
 }
 
@@ -79,7 +80,7 @@ fn prepare(
     Ok((destination, request))
 }
 
-/// Policies name a destination with its id or without.
+/// Checks that the caller may invoke the destination. A policy may give the ARN with or without the destination's id.
 fn check_invocation(cx: &Context<'_>, arn: &str) -> Result<(), Exception> {
     let (action, short) = (
         "events:InvokeApiDestination",

@@ -1,12 +1,13 @@
-//! Fires schedules, timed rules and the actions of alarms, and takes each run to its end.
+//! Fires schedules, timed rules and alarm actions, and drives each resulting run to completion. A run is one invocation of one target.
 //!
 //! ```text
 //! schedule or rule --timer--> run (PENDING) --attempt--> tasks (RUNNING) --stop--> outcome
 //! rule --event pattern------^                \--------> HTTP call ----response--^
 //! ```
 //!
-//! All of it is rows of the generic table, found by their `due_at`. An occurrence and its tasks are one atomic command, so no two leaders can both
-//! start it. Times are the machine's, because the state's time stays ahead after a clock jump.
+//! Schedules, rules and runs are rows of the generic table, indexed by `due_at`. An occurrence and its tasks are one atomic
+//! command, so two leaders cannot both start it. Times come from the machine's clock, because the state's time stays ahead after
+//! a clock jump.
 
 mod attempt;
 mod calls;
@@ -31,20 +32,20 @@ use quorate_services::scheduler::schedules::Schedule;
 pub use self::calls::{HttpCall, finish_call};
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
-/// Rows that one pass acts on.
+/// The maximum number of rows that one pass processes.
 const STEPS_MAX: usize = 64;
-/// For a row that cannot be read, or whose step the state machine rejects. Its body stays as it is.
+/// How long a row is postponed if it cannot be read or its command is rejected. Its body is not changed.
 const POSTPONE_MS: u64 = 10_000;
 
-/// For the audit log: a run of a schedule or a rule that its role was allowed or denied, or the expiry of an image.
+/// An audit log record of an allowed or denied run of a schedule or rule, or of an image's expiry.
 pub struct Attempt {
     /// The target's role.
     pub role: String,
-    /// What the role does.
+    /// The IAM action.
     pub action: &'static str,
     /// The schedule or rule, and its target; or the repository and the image.
     pub resources: [String; 2],
-    /// Why it was denied.
+    /// The reason, if the action was denied.
     pub denial: Option<String>,
 }
 
@@ -62,21 +63,21 @@ impl Attempt {
 /// The parts of one atomic command.
 struct Change<'a> {
     changes: Changes,
-    /// They start and stop tasks.
+    /// The commands that accompany the row changes, such as starting and stopping tasks.
     commands: Vec<Command>,
     call: Option<HttpCall>,
     attempts: Vec<Attempt>,
     mint: &'a mut IdGenerator,
 }
 
-/// The controller. Its work does not grow with the number of schedules.
+/// The controller that fires schedules. Its work does not grow with the number of schedules.
 pub struct Schedules;
 
 impl Controller for Schedules {
     const NAME: &'static str = "schedules";
     const CLOCK: ClockTrust = ClockTrust::New;
     const GATHER_MS: u64 = 100;
-    /// A further call is made when its attempt has expired.
+    /// A call beyond this limit is retried when its attempt expires.
     const CALLS_MAX: usize = 256;
 
     fn reconcile(
@@ -147,7 +148,8 @@ pub fn has_work(state: &State, now: Millis) -> bool {
         .is_some()
 }
 
-/// Decides on what is due at `cx.now`, each command on the state after those before it. Unless `is_clock_trusted`, what seems long overdue is left.
+/// Processes the rows that are due at `cx.now`. Each command is decided on a copy of the state that includes the earlier
+/// commands. Long overdue rows are skipped unless `is_clock_trusted` is set.
 pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerator) -> Step {
     if !has_work(cx.state, cx.now) {
         return Step::default();
@@ -157,7 +159,7 @@ pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerat
     } else {
         cx.now.minus_ms(LATE_MS)
     };
-    // The node's cache is by revision, and the view's revisions may never be the state's.
+    // Use a separate permission cache. The node's cache is keyed by revision, and this copy's revisions may never be committed.
     let (mut view, rights, mut decisions) =
         (cx.state.clone(), RightsCache::default(), Step::default());
     for _ in 0..STEPS_MAX {
@@ -192,7 +194,7 @@ pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerat
             decisions.calls.extend(call.map(Call::Http));
             decisions.attempts.extend(attempts);
         } else {
-            // Otherwise this row would stay the first that is due, and hold up all others.
+            // Postpone the row. Otherwise it would remain the first due row and block all others.
             let (mut postponed, mut changes) = (
                 Record::<Unparsed>::of(&row).expect("every body is an object"),
                 Changes::default(),
@@ -207,7 +209,7 @@ pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerat
     decisions
 }
 
-/// Applies a command to the view, and returns whether it was accepted.
+/// Applies a command to a scratch copy of the state, and returns whether it was accepted.
 fn try_on(view: &mut State, command: &Command, at: Millis, mint: &mut IdGenerator) -> bool {
     let items = vec![Item {
         request: mint.request(),
@@ -220,7 +222,7 @@ fn try_on(view: &mut State, command: &Command, at: Millis, mint: &mut IdGenerato
         .all(Result::is_ok)
 }
 
-/// Leaves the row deleted, or due later if at all. `None` if it cannot be read.
+/// Processes a due row, which is then deleted, due later, or no longer due. Returns `None` if the row cannot be read.
 fn act_on(cx: &Context<'_>, row: &Row, step: &mut Change<'_>) -> Option<()> {
     match row.key.kind.as_str() {
         Schedule::KIND => {

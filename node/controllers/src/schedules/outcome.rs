@@ -1,4 +1,4 @@
-//! Records how the tasks of runs have ended. Pure.
+//! Records the outcome of a scheduled run when its tasks stop. This module does no I/O.
 
 use quorate_core::State;
 use quorate_core::ids::TaskId;
@@ -9,7 +9,7 @@ use quorate_services::Context;
 use quorate_services::automation::runs::{Run, RunningTask, Status};
 use quorate_services::records::{Changes, Record, Resource};
 
-/// The rows of [`RunningTask`] whose task has stopped or is forgotten.
+/// The [`RunningTask`] rows whose task has stopped or is no longer in the state.
 pub(super) fn ended(state: &State) -> impl Iterator<Item = &Row> {
     let is_live = |id: TaskId| state.task(&id).is_some_and(Task::holds_resources);
     state
@@ -51,7 +51,8 @@ pub(super) fn record(cx: &Context<'_>, ended: &Record<RunningTask>, changes: &mu
     changes.put(&run);
 }
 
-/// The exit code of the essential container that ended the task, and the reason. One that was stopped because of another counts last.
+/// The exit code of the essential container that ended the task, and the reason. A container that was stopped because another
+/// exited has the lowest priority.
 fn outcome(task: &Task) -> (Option<i32>, String) {
     let was_stopped = |one: &Container| {
         task.stop_code == Some(StopCode::EssentialContainerExited)

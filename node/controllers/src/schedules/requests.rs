@@ -1,4 +1,4 @@
-//! Runs that end in the command that begins them: a message to a topic, and the update of a service. Pure.
+//! Handles scheduled runs that complete within a single command: publishing to a topic, and updating a service. This module does no I/O.
 
 use quorate_aws::exception::Exception;
 use quorate_services::automation::runs::{Run, Status};
@@ -31,7 +31,7 @@ pub(super) fn make(
     }
 }
 
-/// With every check that a call of the target's role would pass.
+/// Performs UpdateService as the target's role, with the same checks as an API call.
 fn update_service(
     cx: &Context<'_>,
     invocation: &Invocation,
@@ -58,7 +58,7 @@ fn update_service(
     {
         if !try_on(&mut cx.state.clone(), &command, cx.now, step.mint) {
             return Err(Exception::client(
-                "The service does not take this update. Call UpdateService with it to see why.",
+                "The service update was rejected. Call UpdateService with the same input to see why.",
             ));
         }
         step.commands.push(command);

@@ -35,7 +35,7 @@ pub(super) fn fire_schedule(
     }
 }
 
-/// Each target's run starts in a step of its own.
+/// Creates a run for each target of a timed rule. With several targets, each run starts in a separate step.
 pub(super) fn fire_rule(cx: &Context<'_>, mut rule: Record<Rule>, step: &mut Change<'_>) {
     if let Some(due) = rule
         .data
@@ -62,7 +62,7 @@ pub(super) fn fire_rule(cx: &Context<'_>, mut rule: Record<Rule>, step: &mut Cha
     step.changes.put(&rule);
 }
 
-/// Adds the run of an occurrence, or applies the target's policy to those that were missed. With `at_once`, the run starts in this step.
+/// Adds the run for an occurrence, and applies the target's policy to missed occurrences. With `at_once`, the run starts in this step.
 fn occur(
     cx: &Context<'_>,
     history: &mut RunHistory,

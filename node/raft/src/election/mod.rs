@@ -21,7 +21,7 @@ use crate::types::{LogId, NodeId, Types, Vote};
 
 pub use timing::Timing;
 
-/// The candidate of a vote for no node. No node has this id.
+/// The nonexistent candidate that a leader votes for in order to step down. No node has this id.
 const NO_CANDIDATE: NodeId = 0;
 
 /// Runs the timers of node `me` until Raft ends.
@@ -41,7 +41,7 @@ pub(crate) async fn run(raft: &Raft, me: NodeId, timing: Timing) {
     }
 }
 
-/// A leader that is the only member has nobody to send heartbeats to.
+/// Waits while this node is the leader and the only member, because no heartbeats are needed then.
 async fn while_alone(raft: &Raft) {
     let mut metrics = raft.server_metrics();
     while {
@@ -54,15 +54,20 @@ async fn while_alone(raft: &Raft) {
 async fn observe(raft: &Raft, me: NodeId) -> Result<Observation, Fatal<Types>> {
     let read = raft.with_raft_state(move |state| {
         let is_sole_voter = state.membership_state.effective().voter_ids().eq([me]);
-        let heard = state.vote_last_modified();
-        (*state.vote_ref(), state.server_state, heard, is_sole_voter)
+        let last_contact = state.vote_last_modified();
+        (
+            *state.vote_ref(),
+            state.server_state,
+            last_contact,
+            is_sole_voter,
+        )
     });
-    let (vote, server_state, heard, is_sole_voter) = read.await?;
+    let (vote, server_state, last_contact, is_sole_voter) = read.await?;
     let role = match server_state {
         ServerState::Leader => leader(&raft.metrics().borrow_watched(), is_sole_voter),
         ServerState::Follower if is_sole_voter => Role::SoleVoter,
         _ => Role::Follower {
-            heard: heard.and_then(|at| Instant::now().checked_sub(at.elapsed())),
+            last_contact: last_contact.and_then(|at| Instant::now().checked_sub(at.elapsed())),
         },
     };
     Ok(Observation { vote, role })
@@ -93,7 +98,7 @@ async fn step_down(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
     );
     let answer = raft.vote(VoteRequest {
         vote: Vote::new(term + 1, NO_CANDIDATE),
-        // No entry of this leader is later.
+        // Claim a log that is at least as long as this leader's, so that the vote is granted.
         last_log_id: Some(LogId::new_term_index(term, u64::MAX)),
         // Overrides this node's own lease.
         leadership_transfer: true,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{NO_CANDIDATE, Timing};
 use crate::types::Vote;
 
-/// What Raft says of this node at one moment.
+/// This node's vote and role at one moment, as reported by Raft.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Observation {
     pub(super) vote: Vote,
@@ -19,13 +19,13 @@ pub(super) struct Observation {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Role {
     Leader {
-        /// When the newest message was sent that a majority has answered.
+        /// The send time of the newest message that a majority has acknowledged.
         acknowledged: Option<Instant>,
         /// While entries wait to be committed: a number that changes whenever another node acknowledges entries.
         replicated: Option<u64>,
     },
-    /// `heard` is when this node last accepted a message of a leader or a candidate.
-    Follower { heard: Option<Instant> },
+    /// `last_contact` is when this node last accepted a message from a leader or a candidate.
+    Follower { last_contact: Option<Instant> },
     /// A follower that is the only voter, and so need not wait.
     SoleVoter,
 }
@@ -46,7 +46,7 @@ pub(super) struct Timer<R> {
     since: Instant,
     /// The election timeout that was drawn last.
     timeout: Duration,
-    /// The leader's last `replicated`, and since when it is that.
+    /// The leader's latest `replicated` value, and when that value last changed.
     stalled: Option<(u64, Instant)>,
     /// Whether the last action was to step down.
     is_stepping_down: bool,
@@ -82,7 +82,7 @@ impl<R: Rng> Timer<R> {
             if self.is_stepping_down {
                 self.timeout += self.timing.election.end;
             } else if seen.vote.leader_id.voted_for == NO_CANDIDATE {
-                // Such a leader has refused this node's pre-vote with its later term. There is no candidate to wait for.
+                // A leader that stepped down has rejected this node's pre-vote with a later term. There is no candidate to wait for.
                 self.timeout = Duration::ZERO;
             }
         }
@@ -107,8 +107,8 @@ impl<R: Rng> Timer<R> {
                 )
             }
             Role::SoleVoter => (Some(Action::Campaign), next),
-            Role::Follower { heard } => {
-                self.since = self.since.max(heard.unwrap_or(self.since));
+            Role::Follower { last_contact } => {
+                self.since = self.since.max(last_contact.unwrap_or(self.since));
                 let due = self.since + self.timeout;
                 if now < due {
                     return (None, next.min(due));
@@ -119,7 +119,8 @@ impl<R: Rng> Timer<R> {
         }
     }
 
-    /// A majority counts only if it answers with part of the lease left. Otherwise a leader behind a slow link would stay and accept no write.
+    /// Whether the leader has lost its majority. An acknowledgement counts only if part of the lease is left when it arrives.
+    /// Otherwise a leader on a slow link would stay leader while accepting no writes.
     fn is_cut_off(&mut self, acknowledged: Option<Instant>, now: Instant) -> bool {
         let usable = self.timing.lease() * 5 / 6;
         if acknowledged.is_some_and(|sent| now < sent + usable) {
@@ -128,7 +129,7 @@ impl<R: Rng> Timer<R> {
         now >= self.since + self.timing.step_down_after()
     }
 
-    /// Heartbeats may pass where entries do not, as on a link that drops large packets.
+    /// Whether replication has stopped making progress. Heartbeats can succeed while appends fail, as on a link that drops large packets.
     fn is_stalled(&mut self, replicated: Option<u64>, now: Instant) -> bool {
         if self.stalled.map(|(known, _)| known) != replicated {
             self.stalled = replicated.map(|replicated| (replicated, now));
@@ -155,7 +156,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// A timer with the default settings, driven as the shell drives it.
+    /// A timer with the default settings, driven in the same way as by `election::run`.
     struct Driver {
         timer: Timer<SmallRng>,
         now: Instant,
@@ -169,7 +170,7 @@ mod tests {
             };
             let now = Instant::now();
             let mut timer = Timer::new(timing, SmallRng::seed_from_u64(seed), now);
-            let (vote, role) = (Vote::new(0, 1), Role::Follower { heard: None });
+            let (vote, role) = (Vote::new(0, 1), Role::Follower { last_contact: None });
             timer.step(Observation { vote, role }, now);
             Self { timer, now }
         }
@@ -200,11 +201,15 @@ mod tests {
         let mut waits = Vec::new();
         for seed in 0..100 {
             let mut driver = Driver::new(seed);
-            let led = |now| Role::Follower { heard: Some(now) };
+            let led = |now| Role::Follower {
+                last_contact: Some(now),
+            };
             assert_eq!(driver.until(Action::Campaign, vote, led), None);
-            let heard = Some(driver.now);
+            let last_contact = Some(driver.now);
             for _ in 0..2 {
-                waits.extend(driver.until(Action::Campaign, vote, |_| Role::Follower { heard }));
+                waits.extend(
+                    driver.until(Action::Campaign, vote, |_| Role::Follower { last_contact }),
+                );
             }
         }
         waits.sort();
@@ -216,10 +221,10 @@ mod tests {
     #[test]
     fn the_wait_begins_when_a_vote_is_on_disk() {
         let mut driver = Driver::new(1);
-        let heard = Some(driver.now);
+        let last_contact = Some(driver.now);
         driver.now += ms(2_000);
         let wait = driver.until(Action::Campaign, Vote::new(1, 2), |_| Role::Follower {
-            heard,
+            last_contact,
         });
         assert!(wait >= Some(ms(600)), "{wait:?}");
     }
@@ -253,14 +258,14 @@ mod tests {
         let stalled = driver.until(Action::StepDown, vote, |now| leading(now, 0));
         assert_eq!(stalled, Some(ms(4_800)));
 
-        let following = |_| Role::Follower { heard: None };
+        let following = |_| Role::Follower { last_contact: None };
         let wait = driver.until(Action::Campaign, Vote::new(2, NO_CANDIDATE), following);
         assert!(wait >= Some(ms(1_800)), "{wait:?}");
     }
 
     #[test]
     fn a_follower_that_learns_of_a_step_down_campaigns_again_at_once() {
-        let following = |_| Role::Follower { heard: None };
+        let following = |_| Role::Follower { last_contact: None };
         let wait = Driver::new(1).until(Action::Campaign, Vote::new(2, NO_CANDIDATE), following);
         assert_eq!(wait, Some(Duration::ZERO));
     }

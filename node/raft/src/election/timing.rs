@@ -1,14 +1,14 @@
-//! The times that follow from the `heartbeat` and `election` settings, and the hardware that they are enough for.
+//! Timeouts derived from the `heartbeat` and `election` settings, and the disk and network latency that they tolerate.
 
 use std::ops::Range;
 use std::time::Duration;
 
-/// The two settings.
+/// The `heartbeat` and `election` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// How often the leader sends a heartbeat.
     pub heartbeat: Duration,
-    /// How long a follower waits for one before it starts an election.
+    /// How long a follower waits for a heartbeat before it starts an election.
     pub election: Range<Duration>,
 }
 
@@ -20,10 +20,10 @@ impl Timing {
         self.election.start.max(self.election.end / 2)
     }
 
-    /// The shortest lease with which nodes elect a leader and keep it on such disks and links.
+    /// The shortest lease that gives a stable leader with the given fsync and round-trip times.
     ///
-    /// A vote or an append takes a round trip, an fsync that is under way, and its own. One heartbeat is in flight at a time, so the newest
-    /// acknowledged one can be two round trips old.
+    /// A vote or an append takes one round trip and up to two fsyncs: the fsync in progress, and its own. Only one heartbeat is
+    /// in flight at a time, so the newest acknowledged heartbeat can be two round trips old.
     #[must_use]
     pub fn lease_needed(&self, fsync: Duration, round_trip: Duration) -> Duration {
         self.heartbeat + round_trip + round_trip.max(2 * fsync)

@@ -1,4 +1,4 @@
-//! Whether this node may vote with the disk it has.
+//! The admission check, which decides at startup whether this node may vote with its current disk.
 //!
 //! A node with an empty disk may be new, or may have lost its data: then a second vote in one term, or a forgotten entry, could undo an acknowledged
 //! write. The cluster's state has the store id of every node, so a node with an empty disk queries its peers before it votes. It needs enough answers
@@ -37,19 +37,19 @@ use crate::transport::{Calls, difference};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node may take to confirm that it still runs at its old address: less than its duplicate waits for the answer.
 const DUPLICATE_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pause before those who have not answered are asked again: peers start at their own pace.
+/// The pause before unresponsive peers are queried again. They may still be starting.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// How long one try to make this node known may take.
+/// The timeout for one attempt to record this node in the state.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause before the next.
+/// The pause between attempts to record this node.
 const RECORD_AGAIN: Duration = Duration::from_millis(500);
 
-/// How this node found the cluster.
+/// Whether the cluster already exists, according to the peers that answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum ClusterPresence {
     /// No node that answered is initialized.
     New,
-    /// The cluster is there, and will bring this node up.
+    /// The cluster exists, and its leader will replicate the log to this node.
     Initialized,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Candidate {
     pub(crate) found: Watermarks,
 }
 
-/// The questions of a node that starts, and who has answered them.
+/// A starting node's admission check, with the responses received so far.
 pub(crate) struct AdmissionCheck<'a> {
     calls: &'a Calls,
     view: &'a View,
@@ -87,7 +87,7 @@ impl<'a> AdmissionCheck<'a> {
         }
     }
 
-    /// For a disk that is not empty: whether it was refused before, because it held less.
+    /// Fails if an earlier start recorded that this disk has lost data. Used for a disk that is not empty.
     pub(crate) fn check_remembered(&self) -> Result<(), StopReason> {
         let known = self.peer_watermarks.of(NodeId(self.calls.from.node));
         known.map_or(Ok(()), |known| self.check_held(&self.found, &known))
@@ -97,7 +97,7 @@ impl<'a> AdmissionCheck<'a> {
     async fn remember(&self, held: Option<u64>) {
         if held.is_some() {
             let me = NodeId(self.calls.from.node);
-            self.peer_watermarks.take_in(me, holding(held));
+            self.peer_watermarks.record(me, holding(held));
             self.peer_watermarks.keep().await;
         }
     }
@@ -118,9 +118,9 @@ impl<'a> AdmissionCheck<'a> {
         for (member, reply) in join_all(asked).await {
             let node = member.node;
             match reply {
-                // Another one has its address now.
+                // A different node now uses this address.
                 Ok(reply) if reply.node != node.0 => {}
-                // Its watermark is of another log, so it is not stored.
+                // The peer's watermark refers to another cluster's log, so it is not stored.
                 Ok(reply) if !reply.admitted && self.is_from_another_store(&reply) => {
                     tracing::warn!(%node, "this peer has the disk of another cluster with the same settings");
                     other_cluster_refusal = Some(reply.why);
@@ -132,9 +132,9 @@ impl<'a> AdmissionCheck<'a> {
                     return Err(StopReason::Refused(reply.why));
                 }
                 Ok(reply) => {
-                    if self.calls.channels.place(node.0).is_none() {
+                    if self.calls.channels.announced_address(node.0).is_none() {
                         let channels = &self.calls.channels;
-                        channels.put_place(node.0, &member.peer_address);
+                        channels.set_address(node.0, &member.peer_address);
                     }
                     self.answers.insert(node, reply);
                     answered.push(node);
@@ -144,7 +144,7 @@ impl<'a> AdmissionCheck<'a> {
                 }
             }
         }
-        // Nodes of two clusters refuse each other. The one that has a majority of its own goes on.
+        // Nodes of two clusters reject each other. A node continues only if a majority of its own cluster admits it.
         let has_majority = 2 * (self.answers.len() + 1) > self.count() + 1;
         match other_cluster_refusal {
             Some(why) if !has_majority => Err(StopReason::Refused(why)),
@@ -160,40 +160,40 @@ impl<'a> AdmissionCheck<'a> {
         stores.is_some_and(|(recorded, answering)| recorded != answering)
     }
 
-    /// For an empty disk: asks until enough have answered, or one refuses.
-    pub(crate) async fn until_enough(&mut self) -> Result<Found, StopReason> {
+    /// Queries the peers until enough have admitted this node, or any peer rejects it. Used for an empty disk.
+    pub(crate) async fn until_enough(&mut self) -> Result<ClusterPresence, StopReason> {
         let needed = answers_needed(self.count());
-        let mut is_told = false;
+        let mut is_logged = false;
         loop {
             self.once().await?;
             if self.answers.len() >= needed {
                 let is_initialized = self.answers.values().any(|reply| reply.initialized);
                 return Ok(if is_initialized {
-                    Found::Initialized
+                    ClusterPresence::Initialized
                 } else {
-                    Found::New
+                    ClusterPresence::New
                 });
             }
-            if !is_told {
+            if !is_logged {
                 tracing::info!(
                     answered = self.answers.len(),
                     needed,
                     "the log is empty: waiting for other nodes to confirm that this node may vote"
                 );
-                is_told = true;
+                is_logged = true;
             }
             sleep(ASK_AGAIN).await;
         }
     }
 
-    /// For an empty disk: whether this node has the region and account of those who have answered.
+    /// Checks that this node has the same region and account as the peers that answered. Used for an empty disk.
     pub(crate) fn check_arn_scope(&self, mine: &ArnScope) -> Result<(), StopReason> {
         let why = disagreement(self.calls.from.node, mine, &self.answers);
         why.map_or(Ok(()), |why| Err(StopReason::OtherRealm(why)))
     }
 
-    /// For a disk that was not empty, with its current watermarks: whether a leader has seen it hold more. A leader sends nothing to a node that has
-    /// lost data, so a loss cannot be hidden by entries received since the start.
+    /// Fails if a leader has seen this node acknowledge more than its current watermarks, `now`. A leader sends nothing to a node
+    /// that has lost data, so entries received since the start cannot hide a loss.
     pub(crate) async fn check_followed(&self, now: &Watermarks) -> Result<(), StopReason> {
         let followed = self.answers.values().filter_map(|reply| reply.followed);
         let held = followed.max();
@@ -222,14 +222,14 @@ impl<'a> AdmissionCheck<'a> {
         self.answers.len() == self.count()
     }
 
-    /// How many there are to ask.
+    /// The number of distinct peers.
     fn count(&self) -> usize {
         let nodes: BTreeSet<NodeId> = self.others.iter().map(|other| other.node).collect();
         nodes.len()
     }
 }
 
-/// A log up to there.
+/// The watermarks of a log that ends at `index`.
 fn holding(index: Option<u64>) -> peer::Promised {
     peer::Promised {
         held: index.map(|index| peer::LogId {
@@ -240,7 +240,7 @@ fn holding(index: Option<u64>) -> peer::Promised {
     }
 }
 
-/// Of `others`, so many that every majority of the whole cluster that this node was in has one of them.
+/// How many of the `others` must answer so that they overlap every majority that included this node.
 fn answers_needed(others: usize) -> usize {
     let majority = others.div_ceil(2) + 1;
     (others + 2 - majority).min(others)
@@ -256,8 +256,11 @@ fn disagreement(
     let begun = answers.values().find(|reply| reply.initialized);
     let first = answers.values().next().filter(|reply| reply.node < me);
     // A node that sends no value predates this check.
-    let said = begun.or(first).filter(|reply| !reply.region.is_empty())?;
-    difference((&mine.region, &mine.account), (&said.region, &said.account))
+    let reference = begun.or(first).filter(|reply| !reply.region.is_empty())?;
+    difference(
+        (&mine.region, &mine.account),
+        (&reference.region, &reference.account),
+    )
 }
 
 /// Why the candidate must not vote, according to the state and to this node's watermarks for it.
@@ -269,11 +272,11 @@ pub(crate) fn objection(
     let Candidate { node, store, found } = candidate;
     let known = state.node(*node).and_then(|record| record.store);
     if let Some(known) = known.filter(|known| known != store) {
-        return Some(known_otherwise(*node, &known));
+        return Some(other_store_message(*node, &known));
     }
     let witnessed = witnessed?;
     if witnessed.store_id != store.to_string() {
-        return Some(known_otherwise(*node, &witnessed.store_id));
+        return Some(other_store_message(*node, &witnessed.store_id));
     }
     let loss = found.falls_short_of(witnessed)?;
     Some(format!(
@@ -281,7 +284,8 @@ pub(crate) fn objection(
     ))
 }
 
-/// Whether `node` is no member any more; then what to tell it. One that is still voted out has to help with that.
+/// The rejection message for `node`, if it has been removed. A node whose removal is still in progress is not rejected, because
+/// it must help to commit that change.
 pub(crate) fn removal_reason(state: &State, members: &[Member], node: NodeId) -> Option<String> {
     let record = state.node(node)?;
     let is_member = members.iter().any(|member| member.node == node);
@@ -320,8 +324,8 @@ pub(crate) async fn duplicate_node(
     }
     let known = shared.status().members;
     let mut known = known.into_iter().find(|member| member.node == node)?;
-    if let Some(place) = shared.channels.place(node.0) {
-        known.peer_address = place;
+    if let Some(announced_address) = shared.channels.announced_address(node.0) {
+        known.peer_address = announced_address;
     }
     if known.peer_address == peer_address || peer_address.is_empty() {
         return None;
@@ -366,11 +370,11 @@ pub(crate) async fn check_not_a_clone(shared: &Shared) -> Result<(), StopReason>
     }
 }
 
-fn known_otherwise(node: NodeId, known: &dyn fmt::Display) -> String {
+fn other_store_message(node: NodeId, known: &dyn fmt::Display) -> String {
     format!("node {node} is known with another store, {known}")
 }
 
-/// Makes this node known, unless it is: its addresses, its program, and the store it votes with.
+/// Records this node's addresses, version and store id in the replicated state, unless the record is up to date.
 pub(crate) async fn record(
     view: &View,
     submitter: &Submitter,
@@ -400,7 +404,7 @@ pub(crate) async fn record(
         let outcome = proposed.map(|proposed| proposed.outcomes.into_iter().next());
         match outcome {
             Ok(Some(Err(Rejection::NodeHasOtherStore { node, known }))) => {
-                return Err(StopReason::Refused(known_otherwise(node, &known)));
+                return Err(StopReason::Refused(other_store_message(node, &known)));
             }
             Ok(Some(Err(Rejection::Node(gone @ NodeRejection::Removed(_))))) => {
                 return Err(StopReason::Removed(gone.to_string()));
@@ -437,7 +441,7 @@ mod tests {
 
     #[test]
     fn answers_meet_every_majority_that_this_node_was_in() {
-        // Others in a majority with this node: majority - 1. Those not asked must be fewer.
+        // A majority that includes this node has `majority - 1` peers. Fewer peers than that may stay silent.
         for others in 1..10_usize {
             let majority = others.div_ceil(2) + 1;
             let needed = answers_needed(others);

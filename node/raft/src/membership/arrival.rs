@@ -12,7 +12,7 @@ use crate::storage::disk::Disk;
 use crate::storage::guard::Guard;
 use crate::storage::log_store::{self, StoreConfig, StoreError};
 
-/// The directory, held until this is dropped.
+/// The data directory of a joining node. It stays locked until this value is dropped.
 pub struct Arrival {
     guard: Guard,
     _lock: Box<dyn Lock>,
@@ -36,36 +36,36 @@ impl Arrival {
             node,
             store_id: StoreId::from_u128(crate::entropy::number()).to_string(),
         })?;
-        let promises = guard.promises();
-        if promises.is_initialized() {
+        let record = guard.record();
+        if record.is_initialized() {
             return Err(StoreError::Foreign {
                 dir: directory.clone(),
                 what: "node",
-                found: promises.node.to_string(),
+                found: record.node.to_string(),
                 wanted: node.to_string(),
             });
         }
-        if promises.node != node || promises.cluster_id != cluster_id {
-            guard.update(|promises| {
-                promises.node = node;
-                cluster_id.clone_into(&mut promises.cluster_id);
+        if record.node != node || record.cluster_id != cluster_id {
+            guard.update(|record| {
+                record.node = node;
+                cluster_id.clone_into(&mut record.cluster_id);
             })?;
         }
         Ok(Self { guard, _lock: lock })
     }
 
-    /// The disk that the node will vote with.
+    /// The id of this data directory, which the cluster records for the node.
     #[must_use]
     pub fn store_id(&self) -> &str {
-        &self.guard.promises().store_id
+        &self.guard.record().store_id
     }
 
-    /// Records that `hosts` admitted the node. From now on the directory belongs to it.
+    /// Records that the members in `hosts` admitted the node. From now on the directory belongs to that node.
     ///
     /// # Errors
-    /// If that cannot be written.
+    /// If the guard file cannot be written.
     pub fn settle(mut self, hosts: Vec<Member>) -> Result<(), StoreError> {
         let hosts = hosts.into_iter().map(peer::Member::from).collect();
-        self.guard.update(|promises| promises.hosts = hosts)
+        self.guard.update(|record| record.hosts = hosts)
     }
 }

@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tonic::Status;
 
-/// Closed until this node may take part; nothing of Raft passes before. Clones share it.
+/// Blocks incoming Raft messages until this node has passed its admission check. Clones share the gate.
 #[derive(Clone, Default)]
 pub(crate) struct Gate(Arc<AtomicBool>);
 
 impl Gate {
-    /// Lets Raft pass from now on.
+    /// Accepts Raft messages from now on.
     pub(crate) fn open(&self) {
         self.0.store(true, Ordering::Release);
     }
 
-    /// Refuses while closed; the caller tries again.
+    /// Returns `Unavailable` while the gate is closed. The peer then retries.
     pub(crate) fn check(&self) -> Result<(), Status> {
         if self.0.load(Ordering::Acquire) {
             Ok(())

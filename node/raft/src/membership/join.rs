@@ -1,5 +1,5 @@
-//! How a node finds its place: it is admitted with the disk it has, founds the cluster where there is none, and makes itself known. And how it
-//! finds out that it has none any more.
+//! Joins the cluster at startup. The node passes the admission check, founds the cluster if none exists, and records itself in
+//! the state. It then watches for its own removal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
 use super::Member;
-use super::admission::{self, AdmissionCheck, Found};
+use super::admission::{self, AdmissionCheck, ClusterPresence};
 use super::watermarks::Watermarks;
 use crate::config::TICK;
 use crate::election;
@@ -18,41 +18,41 @@ use crate::shared::Shared;
 
 /// The pause before peers that this node could not wait for are queried again.
 const ASK_LATE: Duration = Duration::from_secs(1);
-/// A node to which no leader has spoken for so long asks whether it is a member still: who was removed hears nothing more.
+/// After this long without a message from a leader, a node asks whether it is still a member. Leaders send nothing to a removed node.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
-/// Joins Raft as soon as that is safe, then collects the remaining answers of `others`. `is_initialized`: this node was a member before, or was
-/// admitted.
+/// Joins Raft as soon as that is safe, then collects the remaining responses from `others`. `is_initialized` is true if this node
+/// was already a member or has been admitted.
 pub(crate) async fn join(
     shared: &Shared,
     is_initialized: bool,
     others: Vec<Member>,
 ) -> Result<(), StopReason> {
-    let mut asking = AdmissionCheck::of(shared, shared.found, others.clone());
+    let mut admission_check = AdmissionCheck::of(shared, shared.found, others.clone());
     if is_initialized {
-        asking.check_remembered()?;
+        admission_check.check_remembered()?;
         if others.is_empty() {
             admission::check_not_a_clone(shared).await?;
         }
-        asking.once().await?;
-        asking.check_followed(&shared.found).await?;
+        admission_check.once().await?;
+        admission_check.check_followed(&shared.found).await?;
     } else {
         if others.is_empty() && !shared.config.is_new_cluster {
             wait_for_earlier_members(shared).await?;
         }
-        let found = asking.until_enough().await?;
-        asking.check_arn_scope(&shared.config.realm)?;
-        if found == Found::New {
+        let found = admission_check.until_enough().await?;
+        admission_check.check_arn_scope(&shared.config.realm)?;
+        if found == ClusterPresence::New {
             found_cluster(shared).await?;
         }
     }
-    shared.admitted_by.lock().extend(asking.answered());
+    shared.admitted_by.lock().extend(admission_check.answered());
     shared.gate.open();
     let timers = election::run(&shared.raft, shared.me.node.0, shared.config.timing());
     tokio::try_join!(
         timers.map(Ok),
         record(shared),
-        collect_late_answers(shared, asking, is_initialized),
+        collect_late_answers(shared, admission_check, is_initialized),
         notice_removal(shared, &others)
     )
     .map(drop)
@@ -88,33 +88,33 @@ async fn record(shared: &Shared) -> Result<(), StopReason> {
     }
 }
 
-/// A peer that was down when this node started may know of data that it has lost, and has to learn its address.
+/// Keeps querying the peers that were down at startup. They may know that this node has lost data, and they need its address.
 async fn collect_late_answers(
     shared: &Shared,
-    mut asking: AdmissionCheck<'_>,
+    mut admission_check: AdmissionCheck<'_>,
     is_initialized: bool,
 ) -> Result<(), StopReason> {
-    while !asking.is_done() {
+    while !admission_check.is_done() {
         sleep(ASK_LATE).await;
-        let answered = asking.once().await?;
+        let answered = admission_check.once().await?;
         if is_initialized && !answered.is_empty() {
             let snapshot = shared.raft.metrics().borrow_watched().snapshot;
             let now = Watermarks::on(&shared.log).with_snapshot(snapshot);
-            asking.check_followed(&now).await?;
+            admission_check.check_followed(&now).await?;
         }
         shared.admitted_by.lock().extend(answered);
     }
     Ok(())
 }
 
-/// Ends when this node is no member any more, and only then. `known` are asked where the log has named no members yet.
+/// Returns only when this node has been removed. If the log lists no members yet, the nodes in `known` are queried.
 async fn notice_removal(shared: &Shared, known: &[Member]) -> Result<(), StopReason> {
     loop {
         sleep(ASK_LATE).await;
         let hears_nothing = shared.last_leader_contact.lock().elapsed() > ABANDONED_AFTER;
-        let is_forsaken = hears_nothing && !shared.leadership.borrow().is_me;
+        let is_abandoned = hears_nothing && !shared.leadership.borrow().is_me;
         // A leader that was removed, and has not learnt of it, still considers itself the leader.
-        if !is_forsaken && shared.leaderless.borrow().is_none() {
+        if !is_abandoned && shared.leaderless.borrow().is_none() {
             continue;
         }
         let mut others = shared.status().members;
@@ -122,26 +122,26 @@ async fn notice_removal(shared: &Shared, known: &[Member]) -> Result<(), StopRea
             others = known.to_vec();
         }
         others.retain(|member| member.node != shared.me.node);
-        let mut asking = AdmissionCheck::of(shared, Watermarks::on(&shared.log), others);
-        if let Err(removed @ StopReason::Removed(_)) = asking.once().await {
+        let mut admission_check = AdmissionCheck::of(shared, Watermarks::on(&shared.log), others);
+        if let Err(removed @ StopReason::Removed(_)) = admission_check.once().await {
             return Err(removed);
         }
     }
 }
 
-/// Founds the cluster. Every first node does so with the same members; together that is one cluster.
+/// Initializes Raft. Every founder does so with the same members, which results in a single cluster.
 async fn found_cluster(shared: &Shared) -> Result<(), StopReason> {
     let members: BTreeMap<_, _> = shared.config.members.iter().map(Member::as_raft).collect();
     match shared.raft.initialize(members).await {
         Ok(()) => Ok(()),
         Err(error) => match error.into_api_error() {
-            // Another node was faster: its log or its vote came in between.
+            // Another founder was faster, and this node has already received its entries or its vote request.
             Some(refused) => {
                 tracing::debug!(%refused, "the cluster was founded");
                 Ok(())
             }
             None => Err(StopReason::Failed(
-                "raft ended while the cluster was founded".to_owned(),
+                "Raft stopped while the cluster was being founded".to_owned(),
             )),
         },
     }

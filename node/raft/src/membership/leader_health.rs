@@ -1,4 +1,5 @@
-//! Leadership transfer on a slow disk or clock skew. This gathers the nodes' health; the core decides.
+//! Transfers leadership away from a node with a slow disk or a skewed clock. This module collects the nodes' health, and
+//! `quorate_core` decides.
 
 use std::collections::BTreeMap;
 
@@ -9,31 +10,31 @@ use tokio::time::timeout;
 
 use super::Member;
 use crate::config::{self, TICK};
-use crate::gauges::OfPeers;
+use crate::gauges::PeerGauge;
 use crate::shared::Shared;
 use crate::status::Status;
 
-/// Looks in a row, one a second, that have to find another node better: a clock that is set right, or a node that comes back, gets the time for it.
+/// How many consecutive checks, one per second, must find a better leader. The delay allows a clock to be corrected or a node to return.
 const CHECKS: u32 = 3;
 
 /// The leader's health checks of the voters.
 pub(crate) struct Checks {
-    /// How many looks in a row found a better leader.
+    /// How many consecutive checks have found a better leader.
     found: u32,
-    clocks: OfPeers,
+    clocks: PeerGauge,
 }
 
 impl Default for Checks {
     fn default() -> Self {
         Self {
             found: 0,
-            clocks: OfPeers::new("quorate_peer_clock_seconds"),
+            clocks: PeerGauge::new("quorate_peer_clock_seconds"),
         }
     }
 }
 
 impl Checks {
-    /// Looks at all voters, if this node leads, and hands over where another should.
+    /// On the leader, checks all voters and transfers leadership if another voter is healthier.
     pub(crate) async fn check(&mut self, shared: &Shared, status: &Status) {
         let is_slow = f64::from(u8::from(shared.vitals().has_slow_disk));
         metrics::gauge!("quorate_disk_is_slow").set(is_slow);
@@ -62,7 +63,7 @@ impl Checks {
                 "this node is unhealthy; transferring leadership"
             );
             metrics::counter!("quorate_leader_gave_way_total").increment(1);
-            // Where it comes to nothing, the next looks find the same.
+            // If the transfer fails, later checks trigger it again.
             let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(Some(next))).await;
         }
     }
@@ -89,7 +90,7 @@ async fn ask(shared: &Shared, status: &Status) -> Vec<NodeHealth> {
     let voters = status.members.iter();
     let voters = voters.filter(|member| status.voters.contains(&member.node));
     let asked = voters.map(async |member: &Member| {
-        let said = if member.node == status.node {
+        let reply = if member.node == status.node {
             shared.vitals()
         } else {
             let calls = &shared.submitter.calls;
@@ -98,8 +99,8 @@ async fn ask(shared: &Shared, status: &Status) -> Vec<NodeHealth> {
         let ours = shared.config.clock.wall().0;
         Some(NodeHealth {
             node: member.node,
-            has_slow_disk: said.has_slow_disk,
-            clock_ms: said.wall_ms.cast_signed() - ours.cast_signed(),
+            has_slow_disk: reply.has_slow_disk,
+            clock_ms: reply.wall_ms.cast_signed() - ours.cast_signed(),
             log_end: status
                 .matched
                 .get(&member.node)

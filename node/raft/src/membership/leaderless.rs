@@ -13,11 +13,11 @@ pub struct Leaderless {
     pub node: NodeId,
     /// Voting members that do not answer this node.
     pub silent: Vec<Member>,
-    /// Those at whose address a node of another cluster answers.
+    /// Voting members whose address is now used by a node of another cluster.
     pub strangers: Vec<Member>,
-    /// How many vote.
+    /// The number of voting members.
     pub voters: usize,
-    /// Whether those who answer can elect a leader. While the membership changes, they need a majority of before and one of after.
+    /// Whether the reachable voters can elect a leader. During a membership change, they must be a majority of both the old and the new voters.
     pub has_majority: bool,
 }
 
@@ -37,8 +37,8 @@ impl Leaderless {
         }
         if !self.strangers.is_empty() {
             return format!(
-                "{self}. If that one went on without node {node} (quorate recover, or a restored backup), set {data_dir} aside and let the machine of node {node} \
-                 join it with what quorate node join prints there; if not, start the missing nodes again where they were"
+                "{self}. If the other cluster replaced this one (through quorate recover or a restored backup), set {data_dir} aside on node {node}. \
+                Then run quorate node join against the other cluster and follow its instructions. Otherwise, start the missing nodes again at their old addresses"
             );
         }
         format!(
@@ -60,7 +60,7 @@ impl fmt::Display for Leaderless {
         let (silent, strangers, voters) = (&self.silent, &self.strangers, self.voters);
         if !strangers.is_empty() {
             let verb = if strangers.len() == 1 { "is" } else { "are" };
-            write!(f, "{} {verb} of another cluster now", names(strangers))?;
+            write!(f, "{} {verb} part of another cluster now", names(strangers))?;
             if silent.is_empty() {
                 return Ok(());
             }
@@ -70,9 +70,13 @@ impl fmt::Display for Leaderless {
         write!(f, "{} {verb} not answer, and ", names(silent))?;
         let there = voters - silent.len() - strangers.len();
         if 2 * there > voters {
-            f.write_str("while the membership changes, a majority of the old members and a majority of the new ones have to")
+            f.write_str("while the membership changes, a majority of both the old and the new members must be reachable")
         } else {
-            write!(f, "{} of {voters} voting members have to", voters / 2 + 1)
+            write!(
+                f,
+                "{} of {voters} voting members have to be reachable",
+                voters / 2 + 1
+            )
         }
     }
 }

@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 use crate::config::ConsensusConfig;
 use crate::types;
 
-/// A member of the control plane, and where it is.
+/// A member of the control plane, with its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Member {
     /// Its id; never reused.
@@ -101,7 +101,7 @@ pub fn have_same_founders(cluster_id: &str, other: &str) -> bool {
     cluster_id.get(..SETTINGS_DIGITS) == other.get(..SETTINGS_DIGITS)
 }
 
-/// API addresses are left out, so that moving an API to another port does not make a node a stranger.
+/// Hashes the cluster name and the founders. API addresses are excluded, so that changing an API port does not change the cluster id.
 fn settings_hash(name: &str, members: &[Member]) -> String {
     let mut sorted: Vec<_> = members
         .iter()

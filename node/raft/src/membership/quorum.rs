@@ -17,14 +17,14 @@ use crate::status::is_quorum;
 use crate::transport::is_of_another_cluster;
 use crate::types::Types;
 
-/// Elections are over long before; people who look by then want to know.
+/// How long a node must be without a leader before it reports the missing nodes. A normal election ends much sooner.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A leader that no majority has answered for so long may be none any more.
+/// A leader that has had no response from a majority for this long may have been deposed.
 const UNCERTAIN_AFTER: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Checks about every second whether this node is led, until dropped. A new leader ends a reported loss of quorum at once.
+/// Checks about once a second whether this node has a leader, until dropped. A new leader clears a reported loss of quorum at once.
 pub(crate) async fn watch(shared: &Shared) {
     let mut leadership = shared.leadership.clone();
     loop {
@@ -63,8 +63,8 @@ impl Watch {
         self.led_at = led_at.map_or(self.led_at, |at| at.max(self.led_at));
         let leadership = shared.leadership.borrow().clone();
         if leadership.is_me && self.led_at.elapsed() >= UNCERTAIN_AFTER {
-            // Agents look for a node that can answer them, and none can: their silence says nothing until there is a majority again.
-            shared.contacts.begin(leadership.term, Instant::now());
+            // Without a majority no node can serve the agents, so missing heartbeats mean nothing. Restart their timeouts.
+            shared.heartbeats.begin(leadership.term, Instant::now());
         }
         let found = if self.led_at.elapsed() < TIMEOUT {
             None
@@ -79,7 +79,7 @@ impl Watch {
     }
 }
 
-/// How long ago this node was last certain to be led.
+/// How long ago this node last had evidence of a working leader.
 async fn led_ago(shared: &Shared) -> Option<Duration> {
     let leading = {
         let metrics = shared.raft.metrics();
@@ -90,12 +90,12 @@ async fn led_ago(shared: &Shared) -> Option<Duration> {
     match leading {
         Some(ago) => ago,
         None => {
-            let heard = shared
+            let last_contact = shared
                 .raft
                 .with_raft_state(|state| state.vote_last_modified());
             // Raft does not answer while it waits for a stalled disk.
-            let heard = timeout(ANSWER_TIMEOUT, heard).await.ok()?;
-            heard.ok()?.map(|at| at.elapsed())
+            let last_contact = timeout(ANSWER_TIMEOUT, last_contact).await.ok()?;
+            last_contact.ok()?.map(|at| at.elapsed())
         }
     }
 }
@@ -149,7 +149,7 @@ mod tests {
             peer_address: format!("n{node}:1"),
             api_address: String::new(),
         };
-        let told = |silent: &[u64], voters| {
+        let message = |silent: &[u64], voters| {
             let silent: Vec<Member> = silent.iter().copied().map(member).collect();
             let has_majority = 2 * (voters - silent.len()) > voters;
             let strangers = Vec::new();
@@ -163,16 +163,16 @@ mod tests {
             .to_string()
         };
         assert_eq!(
-            told(&[2, 3], 3),
-            "node 2 at n2:1 and node 3 at n3:1 do not answer, and 2 of 3 voting members have to"
+            message(&[2, 3], 3),
+            "node 2 at n2:1 and node 3 at n3:1 do not answer, and 2 of 3 voting members have to be reachable"
         );
         assert_eq!(
-            told(&[2], 2),
-            "node 2 at n2:1 does not answer, and 2 of 2 voting members have to"
+            message(&[2], 2),
+            "node 2 at n2:1 does not answer, and 2 of 2 voting members have to be reachable"
         );
-        assert!(told(&[2, 3, 4], 5).starts_with("node 2 at n2:1, node 3 at n3:1 and node 4"));
-        assert!(told(&[2], 3).starts_with("a majority answers"));
-        assert!(told(&[], 0).starts_with("the cluster is not founded yet"));
+        assert!(message(&[2, 3, 4], 5).starts_with("node 2 at n2:1, node 3 at n3:1 and node 4"));
+        assert!(message(&[2], 3).starts_with("a majority answers"));
+        assert!(message(&[], 0).starts_with("the cluster is not founded yet"));
         let mut leaderless = Leaderless {
             node: NodeId(1),
             silent: vec![member(3)],
@@ -182,12 +182,12 @@ mod tests {
         };
         assert_eq!(
             leaderless.to_string(),
-            "node 2 at n2:1 is of another cluster now, node 3 at n3:1 does not answer, and 2 of 3 voting members have to"
+            "node 2 at n2:1 is part of another cluster now, node 3 at n3:1 does not answer, and 2 of 3 voting members have to be reachable"
         );
         leaderless.strangers.clear();
-        let told = leaderless.to_string();
+        let message = leaderless.to_string();
         assert!(
-            told.starts_with("node 3 at n3:1 does not answer, and while the membership changes")
+            message.starts_with("node 3 at n3:1 does not answer, and while the membership changes")
         );
     }
 }

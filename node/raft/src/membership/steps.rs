@@ -22,26 +22,26 @@ use crate::node::Consensus;
 use crate::shared::Shared;
 use crate::types::{self, Membership, Types};
 
-/// How often the leader compares the two. People wait for it.
+/// How often the leader compares the membership with the node records. The interval is short because operators wait for the change.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// A step that gets no majority within this is abandoned and decided again. An entry that it left in the log takes effect if it is ever committed.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A member that has not answered for so long does not count as there: some elections would fit in.
+/// A member that has not responded for this long counts as unreachable. This is long enough for several elections.
 const SILENT_AFTER: Duration = Duration::from_millis(1500);
-/// Entries that a member may be behind and still count as caught up: what a busy cluster commits in a moment.
+/// How many entries a member may lag and still count as caught up. A busy cluster commits this many in a moment.
 const CLOSE: u64 = 500;
 
 type WriteError = RaftError<Types, ClientWriteError<Types>>;
 
 impl Consensus {
-    /// Keeps every other change of the membership waiting. An operator's change holds it from its roll call until it is applied: two changes that
-    /// are each checked without the other can leave an even number of voters, or too few that answer.
+    /// Blocks all other membership changes. An operator's change holds the lock from [`Self::roll_call`] until it is applied. Two
+    /// changes that are validated independently could leave an even number of voters, or too few reachable voters.
     pub async fn lock_membership(&self) -> MutexGuard<'_, ()> {
         self.shared.changing_membership.lock().await
     }
 
-    /// The members as this node sees them, which is worth something if it leads. Those that seem to be there are asked: by its heartbeats, one that died
-    /// a moment ago would count toward a majority.
+    /// The members and their reachability, which is meaningful only on the leader. Members that appear reachable are probed:
+    /// judged by heartbeats alone, a node that has just died would count toward a majority.
     pub async fn roll_call(&self) -> Members {
         let shared = &self.shared;
         let seen = shared.members().reachable;
@@ -49,7 +49,7 @@ impl Consensus {
         let others = others.filter(|one| one.node != shared.me.node && seen.contains(&one.node));
         let asked = others.map(async |member| {
             let answer = shared.submitter.calls.vitals(&member, SILENT_AFTER).await;
-            // An older program that does not know the question has answered all the same.
+            // `Unimplemented` comes from an older release, and still proves that the node is reachable.
             let is_silent = answer.is_err_and(|status| status.code() != Code::Unimplemented);
             is_silent.then_some(member.node)
         });
@@ -110,7 +110,7 @@ impl Shared {
         }
     }
 
-    /// Changes the membership, if it still is the one of the entry `seen`.
+    /// Changes the membership, provided that `seen` is still the latest membership entry.
     async fn change_membership(
         &self,
         seen: Option<types::LogId>,
@@ -135,7 +135,7 @@ fn is_joint(metrics: &RaftMetrics<Types>) -> bool {
     .any(|stored| stored.membership().get_joint_config().len() > 1)
 }
 
-/// Goes on until dropped.
+/// Reconciles the membership with the node records whenever this node leads. Runs until dropped.
 pub(crate) async fn follow_records(shared: &Shared) {
     let mut ticks = interval(CHECK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -191,7 +191,7 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
     let Some(step) = members::next(&state, &shared.members()) else {
         return Ok(());
     };
-    tracing::info!(?step, "the membership changes");
+    tracing::info!(?step, "changing the membership");
     let ids = |nodes: BTreeSet<NodeId>| nodes.into_iter().map(|node| node.0).collect();
     match step {
         Step::HandOver => {
@@ -201,8 +201,11 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
         Step::Vote(voters) => change(ChangeMembers::ReplaceAllVoters(ids(voters))).await,
         Step::Drop(nodes) => change(ChangeMembers::RemoveNodes(ids(nodes))).await,
         Step::Learn(node) => {
-            let place = state.node(node).map(place_of).unwrap_or_default();
-            change(ChangeMembers::AddNodes(BTreeMap::from([(node.0, place)]))).await
+            let addresses = state.node(node).map(addresses_of).unwrap_or_default();
+            change(ChangeMembers::AddNodes(BTreeMap::from([(
+                node.0, addresses,
+            )])))
+            .await
         }
         Step::Retire(node) => {
             retire(shared, node).await;
@@ -211,17 +214,17 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
     }
 }
 
-/// Members that have made themselves known at other addresses than the membership has.
+/// The members whose node records have different addresses than Raft's membership.
 fn moved(state: &State, membership: &Membership) -> BTreeMap<u64, types::Member> {
     let now = membership.nodes().filter_map(|(node, member)| {
         let record = state.node(NodeId(*node))?;
-        let place = place_of(record);
-        (record.store.is_some() && place != *member).then_some((*node, place))
+        let addresses = addresses_of(record);
+        (record.store.is_some() && addresses != *member).then_some((*node, addresses))
     });
     now.collect()
 }
 
-fn place_of(record: &quorate_core::state::NodeRecord) -> types::Member {
+fn addresses_of(record: &quorate_core::state::NodeRecord) -> types::Member {
     types::Member {
         peer_address: record.peer_address.clone(),
         api_address: record.api_address.clone(),

@@ -12,7 +12,7 @@ impl Shared {
         let (me, status) = (self.me.node, self.status());
         let others = status.matched.iter();
         let others = others.filter(|(node, _)| **node != me && status.voters.contains(node));
-        // In an idle cluster the log of a dead voter is as long as any.
+        // Break ties by the latest response: in an idle cluster, a dead voter's log is as long as any other.
         let answered = self.raft.metrics().borrow_watched().heartbeat.clone();
         let answered = |node: &NodeId| answered.as_ref()?.get(&node.0)?.map(|at| *at);
         let longest = || others.max_by_key(|(node, index)| (**index, answered(node)));

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use crate::config::TICK;
 use crate::node::Consensus;
-use crate::proposals::Side;
+use crate::proposals::Origin;
 use crate::shared::Shared;
 
-/// Founders that start together record themselves well within this.
+/// How long to wait for the first version raise. Founders that start together record themselves much sooner.
 const FIRST_VERSION_WAIT: Duration = Duration::from_secs(2);
 const FIRST_VERSION_POLL: Duration = Duration::from_millis(20);
 
@@ -29,14 +29,14 @@ pub(crate) async fn raise(shared: &Shared) {
     };
     let to = raise.to;
     let item = Item {
-        // Doing it twice is doing it once, and core does not remember it.
+        // The command is idempotent, and core does not store its request id.
         request: RequestId::from_u128(to.0.into()),
         command: Command::RaiseVersion(raise),
         by: None,
     };
     let proposed = shared
         .propose(
-            Side::Cluster,
+            Origin::Cluster,
             vec![item.encode()],
             StateVersion::FIRST,
             Instant::now() + TICK,
@@ -54,8 +54,9 @@ pub(crate) async fn raise(shared: &Shared) {
 }
 
 impl Consensus {
-    /// A new cluster begins at the first version and raises it once every founder has said what it knows. Waits for that, up to a few seconds,
-    /// unless an older program is a member: otherwise the first writes to a new cluster would be refused.
+    /// Waits a few seconds at most for a new cluster to raise its state version, so that its first writes are not rejected. A
+    /// cluster starts at the first version, and raises it once every founder has recorded which version it supports. Does not
+    /// wait if a member supports only the first version.
     pub async fn await_first_version(&self, deadline: Instant) {
         let is_settled = || {
             let state = self.state();

@@ -1,6 +1,8 @@
-//! What nodes remember of each other's disks. About every second, if it has changed, each node sends the others its last vote and how much of the
-//! committed log it holds. They store it beside their own log. A node that restarts on an older copy of its data directory, which is consistent in
-//! itself, is therefore detected by the first peer that it contacts.
+//! Exchanges watermarks between nodes, to detect a disk that has lost data.
+//!
+//! A node's watermarks are its last vote and the end of its committed log. Each node sends changed watermarks to its peers about
+//! once a second, and the peers store them. If a node restarts from an older but self-consistent copy of its data directory, the
+//! first peer that it contacts detects the loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +23,8 @@ use crate::storage::log_store::LogStore;
 use crate::transport::Calls;
 use crate::types::LogId;
 
-/// The catalogue's entry for what is remembered.
-const CATALOGUED: &str = "witnessed";
+/// The catalogue key under which the peers' watermarks are stored.
+const CATALOGUE_KEY: &str = "witnessed";
 
 /// A disk's watermarks: its vote and the end of its committed log.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -34,7 +36,7 @@ pub(crate) struct Watermarks {
 }
 
 impl Watermarks {
-    /// What `log`, just opened, holds.
+    /// Reads the watermarks of `log`.
     pub(crate) fn on(log: &LogStore) -> Self {
         Self {
             vote: log.promised().vote,
@@ -42,7 +44,7 @@ impl Watermarks {
         }
     }
 
-    /// With a snapshot beside the log: for a moment after it came it reaches further.
+    /// Includes a snapshot that ends at `last`. A newly received snapshot can briefly be ahead of the log.
     pub(crate) fn with_snapshot(mut self, last: Option<LogId>) -> Self {
         let reach = |id: Option<peer::LogId>| id.map(|id| id.index);
         let last = last.map(from_log_id);
@@ -52,7 +54,7 @@ impl Watermarks {
         self
     }
 
-    /// What this disk lacks, if it once held `witnessed`.
+    /// The data that this disk has lost, compared with the watermarks that a peer `witnessed` earlier.
     pub(crate) fn falls_short_of(&self, witnessed: &peer::Promised) -> Option<Loss> {
         let age = |vote: peer::Vote| (vote.term, vote.committed);
         if let Some(promised) = witnessed.vote
@@ -72,7 +74,7 @@ impl Watermarks {
     }
 }
 
-/// What this node remembers of the others. Clones are the same memory.
+/// The watermarks that this node has received from its peers. Clones share them.
 #[derive(Clone)]
 pub(crate) struct PeerWatermarks {
     log: LogStore,
@@ -81,14 +83,14 @@ pub(crate) struct PeerWatermarks {
 
 struct Known {
     nodes: BTreeMap<u64, peer::Promised>,
-    /// Whether there is more than what is on disk.
+    /// Whether there are unsaved changes.
     is_new: bool,
 }
 
 impl PeerWatermarks {
     /// Loads the watermarks that `log` stores. An unreadable one is dropped: other nodes have it too, and this node soon receives it again.
     pub(crate) fn open(log: LogStore) -> Self {
-        let bytes = log.catalogue_get(CATALOGUED).unwrap_or_default();
+        let bytes = log.catalogue_get(CATALOGUE_KEY).unwrap_or_default();
         let nodes = peer::Witnessed::decode(bytes).unwrap_or_default().nodes;
         let known = Known {
             nodes,
@@ -105,7 +107,7 @@ impl PeerWatermarks {
         self.known.lock().nodes.get(&node.0).cloned()
     }
 
-    /// Up to where each node was last known to hold the committed log.
+    /// The last known end of each node's committed log.
     pub(crate) fn held(&self) -> BTreeMap<NodeId, u64> {
         let known = self.known.lock();
         let held = known.nodes.iter().filter_map(|(node, promised)| {
@@ -115,16 +117,16 @@ impl PeerWatermarks {
         held.collect()
     }
 
-    /// What of it would be known after a restart.
+    /// The saved watermarks of `node`, which would survive a restart.
     #[cfg(test)]
     pub(crate) fn on_disk(&self, node: NodeId) -> Option<peer::Promised> {
-        let bytes = self.log.catalogue_get(CATALOGUED)?;
+        let bytes = self.log.catalogue_get(CATALOGUE_KEY)?;
         let known = peer::Witnessed::decode(bytes).ok()?;
         known.nodes.get(&node.0).cloned()
     }
 
-    /// Takes in what `node` says of itself.
-    pub(crate) fn take_in(&self, node: NodeId, promised: peer::Promised) {
+    /// Records the watermarks that `node` reported.
+    pub(crate) fn record(&self, node: NodeId, promised: peer::Promised) {
         let mut known = self.known.lock();
         if known.nodes.get(&node.0) != Some(&promised) {
             known.nodes.insert(node.0, promised);
@@ -132,15 +134,16 @@ impl PeerWatermarks {
         }
     }
 
-    /// Saves what is new about once a second, until dropped. It waits for the disk, so it must not share a task with anything that watches the disk.
-    pub(crate) async fn keep_periodically(&self) {
+    /// Saves changes about once a second, until dropped. Saving waits for the disk, so it must not share a task with code that
+    /// monitors the disk.
+    pub(crate) async fn save_periodically(&self) {
         loop {
             tokio::time::sleep(TICK).await;
             self.keep().await;
         }
     }
 
-    /// Puts what is new on disk.
+    /// Writes unsaved changes to disk.
     pub(crate) async fn keep(&self) {
         let bytes: Bytes = {
             let mut known = self.known.lock();
@@ -150,20 +153,20 @@ impl PeerWatermarks {
             let nodes = known.nodes.clone();
             peer::Witnessed { nodes }.encode_to_vec().into()
         };
-        // A disk that fails stops the node by itself.
-        let _ = self.log.catalogue_put(CATALOGUED, Some(bytes)).await;
+        // The error can be ignored here, because a disk failure already stops the node.
+        let _ = self.log.catalogue_put(CATALOGUE_KEY, Some(bytes)).await;
     }
 }
 
 /// Sends this node's watermarks to its peers.
 #[derive(Default)]
 pub(crate) struct Broadcaster {
-    told: BTreeMap<NodeId, peer::Promised>,
+    sent: BTreeMap<NodeId, peer::Promised>,
 }
 
 impl Broadcaster {
-    /// Sends them to those of `members` that have answered this node's admission check and lack them. A peer that got them earlier could no longer
-    /// distinguish what this node had lost at its start from what it has received since.
+    /// Sends the watermarks to the `members` that lack them and have answered this node's admission check. If a peer received
+    /// them before the check, it could not distinguish data that this node had lost at startup from data received since.
     pub(crate) async fn broadcast(
         &mut self,
         promised: peer::Promised,
@@ -173,17 +176,17 @@ impl Broadcaster {
         timeout_after: Duration,
     ) {
         let unaware = members.iter().filter(|member| {
-            may_receive.contains(&member.node) && self.told.get(&member.node) != Some(&promised)
+            may_receive.contains(&member.node) && self.sent.get(&member.node) != Some(&promised)
         });
-        let told = unaware.map(|member| async {
-            let told = calls
+        let sent = unaware.map(|member| async {
+            let sent = calls
                 .peer_watermarks(member, &promised, timeout_after)
                 .await;
-            told.is_ok().then_some(member.node)
+            sent.is_ok().then_some(member.node)
         });
-        let told = join_all(told).await.into_iter().flatten();
-        self.told.extend(
-            told.map(|node| (node, promised.clone()))
+        let sent = join_all(sent).await.into_iter().flatten();
+        self.sent.extend(
+            sent.map(|node| (node, promised.clone()))
                 .collect::<Vec<_>>(),
         );
     }

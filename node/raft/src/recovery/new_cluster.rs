@@ -1,4 +1,4 @@
-//! A new cluster of one node that begins with a state that is there: that of a backup, or of the disk that is left of another cluster.
+//! Creates a single-node cluster from an existing state, taken from a backup or from a surviving node's disk.
 //!
 //! It has its own id, so no node of the old cluster can return and vote. Its log starts after any index that the old log can have reached. Agents
 //! ignore assignments with a lower index than they have seen, so they follow the new cluster at once, even if its state is older, and the rest of the
@@ -24,42 +24,43 @@ use crate::membership::Member;
 use crate::storage::engine::{Batch, EngineError, EngineKind, Record};
 use crate::storage::guard::{Guard, GuardRecord};
 use crate::storage::log_store::{LOG_DIR, StoreError};
-use crate::storage::snapshot::{AppliedState, CATALOGUED, Header, SNAPSHOTS, write_first};
+use crate::storage::snapshot::{AppliedState, CATALOGUE_KEY, Header, SNAPSHOTS, write_first};
 use crate::storage::state_version;
 use crate::types::{self, Entry, LogId, Membership, Payload, StoredMembership};
 
-/// Nodes of the old cluster may have come to terms that the one that is left never heard of. No term is to have been there twice.
+/// How many terms the new cluster skips, so that no term is used twice. Other nodes of the old cluster may have reached terms
+/// that the survivor never saw.
 const TERMS_APART: u64 = 1_000;
 
-/// Why there is no new cluster. Nothing else was changed.
+/// Why the new cluster could not be created. Nothing outside its directory was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum NewClusterError {
     /// The directory cannot be made.
-    #[error("make {}", path.display())]
+    #[error("cannot create the directory {}", path.display())]
     Directory {
-        /// Which.
+        /// The directory.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
     /// The state cannot be written, or read back.
-    #[error("write the state to {}", path.display())]
+    #[error("cannot write the state to {}", path.display())]
     State {
-        /// Where to.
+        /// The snapshot directory.
         path: PathBuf,
         /// What went wrong.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The log cannot be created.
-    #[error("begin the log")]
+    #[error("cannot create the Raft log")]
     Log(#[from] EngineError),
     /// The guard file cannot be written.
     #[error(transparent)]
     Guard(#[from] StoreError),
-    /// The disk does not give back what was written to it.
+    /// The state that was read back differs from the state that was written.
     #[error("{} was written with the digest {written} and reads as {found}: the disk is faulty", path.display())]
     Changed {
-        /// Where.
+        /// The snapshot directory.
         path: PathBuf,
         /// The digest of what was written.
         written: Digest,
@@ -68,39 +69,39 @@ pub enum NewClusterError {
     },
 }
 
-/// How a new cluster begins.
+/// The inputs of [`force_new_cluster`].
 #[derive(Debug)]
 pub struct BootstrapOptions<'a> {
-    /// What it knows.
+    /// The initial state.
     pub state: &'a State,
     /// The id of the old cluster, whose nodes are stopped if they return. Empty if the old cluster is to keep running.
     pub replaces: &'a str,
     /// The first entry of the new log applies these commands, before the cluster does anything else.
     pub commands: Vec<Command>,
-    /// The last term that is known of the old one.
+    /// The last known term of the old cluster.
     pub term: u64,
-    /// Its only node.
+    /// The new cluster's only node.
     pub node: Member,
-    /// The id of the node's disk: a new one, unless the state knows the node with another.
+    /// The node's store id. It is new, unless the state already records a store id for the node.
     pub store: StoreId,
-    /// What keeps its log.
+    /// The storage engine for the log.
     pub engine: EngineKind,
-    /// The disk.
+    /// The file system.
     pub files: Arc<dyn Files>,
-    /// The time, by that machine's clock.
+    /// The current time by the node's wall clock.
     pub at: Millis,
 }
 
-/// Makes `directory`, which must not be there, that of the only node of a new cluster; gives the cluster's id. All is on disk then but the
-/// directory's own name. Takes as long as the disk needs.
+/// Creates `directory`, which must not exist, as the data directory of a new single-node cluster. Returns the cluster's id.
+/// Blocks until the contents are durable. The caller must sync the parent directory.
 ///
 /// # Errors
-/// [`NewClusterError`]; what is in the directory then is of no use.
+/// See [`NewClusterError`]. After an error, the directory's contents are unusable.
 pub fn force_new_cluster(
     directory: &Path,
-    beginning: &BootstrapOptions<'_>,
+    options: &BootstrapOptions<'_>,
 ) -> Result<String, NewClusterError> {
-    let files = &beginning.files;
+    let files = &options.files;
     files
         .create_dir_all(directory)
         .map_err(|source| NewClusterError::Directory {
@@ -108,16 +109,16 @@ pub fn force_new_cluster(
             source,
         })?;
     let cluster_id = format!("{:032x}", entropy::number());
-    let term = beginning.term + TERMS_APART;
-    let last = LogId::new_term_index(term, first_index(beginning));
-    keep_state(&**files, directory, &cluster_id, last, beginning)?;
+    let term = options.term + TERMS_APART;
+    let last = LogId::new_term_index(term, first_index(options));
+    write_state(&**files, directory, &cluster_id, last, options)?;
     let vote = Some(peer::Vote {
         term,
-        node: beginning.node.node.0,
+        node: options.node.node.0,
         committed: false,
     });
-    let parting = parting(beginning, last);
-    let end = from_log_id(parting.log_id);
+    let first_entry = first_entry(options, last);
+    let end = from_log_id(first_entry.log_id);
     let mut batch = Batch {
         vote,
         committed: Some(end),
@@ -125,52 +126,52 @@ pub fn force_new_cluster(
         ..Batch::default()
     };
     let entry = from_log_id(last).encode_to_vec();
-    batch.catalogue(CATALOGUED.to_owned(), Some(entry.into()));
+    batch.catalogue(CATALOGUE_KEY.to_owned(), Some(entry.into()));
     batch.catalogue(
-        state_version::CATALOGUED.to_owned(),
+        state_version::CATALOGUE_KEY.to_owned(),
         Some(state_version::entry(
-            beginning
+            options
                 .commands
                 .iter()
                 .map(Command::since)
-                .fold(beginning.state.version(), Ord::max),
+                .fold(options.state.version(), Ord::max),
         )),
     );
     batch.append([Record {
         term: end.term,
         leader: end.node,
         index: end.index,
-        data: encode_entry(&parting),
+        data: encode_entry(&first_entry),
     }]);
-    let (log, _) = beginning.engine.open(files, &directory.join(LOG_DIR))?;
+    let (log, _) = options.engine.open(files, &directory.join(LOG_DIR))?;
     log.commit(&batch)?;
-    let promises = GuardRecord {
+    let record = GuardRecord {
         cluster_id: cluster_id.clone(),
-        node: beginning.node.node.0,
-        store_id: beginning.store.to_string(),
-        engine: beginning.engine.name().to_owned(),
+        node: options.node.node.0,
+        store_id: options.store.to_string(),
+        engine: options.engine.name().to_owned(),
         initialized: true,
         vote,
         confirmed_vote: vote,
         high_water: Some(end),
         ..GuardRecord::default()
     };
-    Guard::create(&**files, directory, promises)?;
+    Guard::create(&**files, directory, record)?;
     Ok(cluster_id)
 }
 
-/// What stands first in the new log: the other nodes that the state knows are gone for good. Else a leader would wait for them to come, and agents would be
-/// sent to them.
-fn parting(beginning: &BootstrapOptions<'_>, last: LogId) -> Entry {
-    let (state, me) = (beginning.state, beginning.node.node);
+/// Builds the first entry of the new log, which removes all other nodes from the state. Otherwise the leader would wait for those
+/// nodes, and agents would be sent to them.
+fn first_entry(options: &BootstrapOptions<'_>, last: LogId) -> Entry {
+    let (state, me) = (options.state, options.node.node);
     let others = state.present_nodes().filter(|other| other.node != me);
     let removals =
         others.map(|other| Command::ChangeNode(Box::new(NodeChange::Remove { node: other.node })));
-    let replaced = quorate_core::superseded::record(state, beginning.replaces)
-        .filter(|_| !beginning.replaces.is_empty());
+    let replaced = quorate_core::superseded::record(state, options.replaces)
+        .filter(|_| !options.replaces.is_empty());
     let commands = removals
         .chain(replaced)
-        .chain(beginning.commands.iter().cloned());
+        .chain(options.commands.iter().cloned());
     let items = commands.map(|command| Item {
         request: RequestId::from_u128(entropy::number()),
         command,
@@ -184,38 +185,38 @@ fn parting(beginning: &BootstrapOptions<'_>, last: LogId) -> Entry {
     Entry::new(place, Payload::Normal(types::Command(entry.encode())))
 }
 
-/// Where the new log begins: microseconds since 1970. No log gets a million entries in each second of its life, so none of an earlier
-/// cluster, whichever backups it went through, has come so far; and whatever reads JSON can still hold the number.
-fn first_index(beginning: &BootstrapOptions<'_>) -> u64 {
-    let now = beginning.at.0.saturating_mul(1000);
-    now.max(beginning.state.applied_index() + 1)
+/// The first index of the new log: the time in microseconds since 1970. No log averages a million entries per second, so no
+/// earlier cluster has reached this index, even if it was itself restored. The number is still small enough for JSON parsers.
+fn first_index(options: &BootstrapOptions<'_>) -> u64 {
+    let now = options.at.0.saturating_mul(1000);
+    now.max(options.state.applied_index() + 1)
 }
 
-/// Writes the state as the snapshot that ends with `last`, and makes sure that the disk gives it back.
-fn keep_state(
+/// Writes the state as a snapshot that ends at `last`, then reads it back and compares the digests.
+fn write_state(
     files: &dyn Files,
     directory: &Path,
     cluster_id: &str,
     last: LogId,
-    beginning: &BootstrapOptions<'_>,
+    options: &BootstrapOptions<'_>,
 ) -> Result<(), NewClusterError> {
     let path = directory.join(SNAPSHOTS);
-    let (id, member) = beginning.node.as_raft();
+    let (id, member) = options.node.as_raft();
     let membership = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]));
     let membership = membership.expect("the one voter is described");
     let header = Header {
         cluster: cluster_id.to_owned(),
-        moment: AppliedState {
+        applied_state: AppliedState {
             last: Some(last),
             membership: StoredMembership::new(Some(last), membership),
         },
     };
-    let found = write_first(files, &path, &header, beginning.state);
+    let found = write_first(files, &path, &header, options.state);
     let found = found.map_err(|source| NewClusterError::State {
         path: path.clone(),
         source: source.into(),
     })?;
-    let (written, found) = (beginning.state.digest(), found.digest());
+    let (written, found) = (options.state.digest(), found.digest());
     if written == found {
         return Ok(());
     }

@@ -25,25 +25,25 @@ use crate::storage::guard::{Guard, GuardRecord};
 use crate::storage::log_store::{LogStore, StoreError, lock};
 use crate::types::LogId;
 
-/// Why a disk tells nothing.
+/// Why a stopped node's data cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
     /// The directory is not initialized.
     #[error("{} is not the directory of a node that has taken part in a cluster", directory.display())]
     Nobody {
-        /// Where.
+        /// The data directory.
         directory: PathBuf,
     },
     /// Log or snapshots cannot be opened.
-    #[error("open the node's data")]
+    #[error("cannot open the node's data")]
     Open(#[from] StartError),
     /// The log cannot be read to its end.
-    #[error("read the log to its end")]
+    #[error("cannot read the log to its end")]
     Log(#[source] io::Error),
 }
 
 impl InspectError {
-    /// Whether the node runs.
+    /// Whether a running node has locked the directory.
     #[must_use]
     pub fn is_in_use(&self) -> bool {
         matches!(
@@ -62,42 +62,42 @@ impl From<StoreError> for InspectError {
 /// The content of a stopped node's disk. No node can start on it while this value exists.
 #[derive(Debug)]
 pub struct OfflineStore {
-    /// The cluster it is of.
+    /// The id of the node's cluster.
     pub cluster_id: String,
-    /// Its node.
+    /// The node that owns the directory.
     pub node: Member,
-    /// Its watermarks.
+    /// The membership, log positions and state on the disk.
     pub holds: Contents,
     store: StoreId,
     config: ConsensusConfig,
     _lock: Box<dyn Lock>,
 }
 
-/// What log and snapshots come to.
+/// The result of replaying the whole log on top of the newest snapshot.
 #[derive(Debug)]
 pub struct Contents {
     /// The members.
     pub members: Vec<Member>,
     /// The voting members.
     pub voters: Vec<NodeId>,
-    /// The sets of voters of each of which a majority is needed.
+    /// The voter sets. A quorum needs a majority of each set.
     pub quorums: Vec<BTreeSet<NodeId>>,
     /// The term of the last entry.
     pub term: u64,
-    /// The last entry.
+    /// The index of the last entry.
     pub last: u64,
-    /// Up to here entries are known to be committed.
+    /// The highest index that is known to be committed.
     pub committed: u64,
-    /// What other nodes were last known to hold of the committed log.
+    /// The last known end of each peer's committed log.
     pub witnessed: BTreeMap<NodeId, u64>,
-    /// All entries together.
+    /// The state after all entries, including uncommitted entries.
     pub state: State,
     /// The last term that the node knew of.
     voted: u64,
 }
 
 impl OfflineStore {
-    /// Makes `directory`, which must not be there, that of the same node on the same state, alone in a new cluster; gives the cluster's id.
+    /// Creates a new single-node cluster with this node and its state in `directory`, which must not exist. Returns the cluster's id.
     ///
     /// # Errors
     /// As [`force_new_cluster`].
@@ -114,7 +114,7 @@ impl OfflineStore {
         directory: &Path,
         commands: Vec<quorate_core::Command>,
     ) -> Result<String, NewClusterError> {
-        let beginning = BootstrapOptions {
+        let options = BootstrapOptions {
             commands,
             state: &self.holds.state,
             replaces: &self.cluster_id,
@@ -125,7 +125,7 @@ impl OfflineStore {
             files: Arc::clone(&self.config.files),
             at: self.config.clock.wall(),
         };
-        force_new_cluster(directory, &beginning)
+        force_new_cluster(directory, &options)
     }
 }
 
@@ -151,19 +151,19 @@ async fn read_store(mut config: ConsensusConfig) -> Result<OfflineStore, Inspect
     let nobody = || InspectError::Nobody {
         directory: directory.clone(),
     };
-    let promises = Guard::peek(&*files, &directory)?.filter(GuardRecord::is_initialized);
-    let promises = promises.ok_or_else(nobody)?;
-    let node = NodeId(promises.node);
+    let record = Guard::peek(&*files, &directory)?.filter(GuardRecord::is_initialized);
+    let record = record.ok_or_else(nobody)?;
+    let node = NodeId(record.node);
     config.node = node;
-    config.engine = settled(promises.engine.parse())?;
-    let store = settled(promises.store_id.parse())?;
+    config.engine = guard_field(record.engine.parse())?;
+    let store = guard_field(record.store_id.parse())?;
     let (log, machine) = start::open(&config).await?;
     let holds = read_all(log.clone(), machine).await;
     log.stop().await.map_err(InspectError::Log)?;
     let holds = holds.map_err(InspectError::Log)?;
     let me = holds.members.iter().find(|member| member.node == node);
     Ok(OfflineStore {
-        cluster_id: promises.cluster_id,
+        cluster_id: record.cluster_id,
         node: me.cloned().ok_or_else(nobody)?,
         store,
         config,
@@ -173,11 +173,11 @@ async fn read_store(mut config: ConsensusConfig) -> Result<OfflineStore, Inspect
 }
 
 /// Parses a field of the guard file. A newer version may know more values.
-fn settled<T, E: Error + Send + Sync + 'static>(parsed: Result<T, E>) -> Result<T, StartError> {
+fn guard_field<T, E: Error + Send + Sync + 'static>(parsed: Result<T, E>) -> Result<T, StartError> {
     parsed.map_err(|error| StartError::Settings(error.into()))
 }
 
-/// Applies every entry that is left, and says what all of it comes to.
+/// Applies every entry after the snapshot, and returns the result.
 async fn read_all(mut log: LogStore, mut machine: Machine) -> io::Result<Contents> {
     let in_snapshot = machine.last();
     let from = in_snapshot.map_or(0, |last| last.index() + 1);

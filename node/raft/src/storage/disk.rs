@@ -1,4 +1,4 @@
-//! This node's disk: the files, and where work that waits for them is done.
+//! Pairs this node's file system with the threads that run blocking I/O.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::files::Files;
 use crate::threads::Threads;
 
-/// The disk of one node. Clones are the same disk.
+/// A node's file system and I/O threads. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     pub(crate) files: Arc<dyn Files>,
@@ -17,7 +17,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Does work that waits for the disk, without holding up the runtime.
+    /// Runs blocking I/O without stalling the async runtime.
     ///
     /// # Errors
     /// As [`Threads::spawn_blocking`].
@@ -30,7 +30,7 @@ impl Disk {
         done
     }
 
-    /// Lets the time pass that a simulated disk says its work took; a real one has taken it.
+    /// Sleeps for the latency that a simulated disk has accumulated. Does nothing for a real disk.
     pub(crate) async fn simulate_latency(&self) {
         let took = self.files.take_latency();
         if !took.is_zero() {

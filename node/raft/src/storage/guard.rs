@@ -14,10 +14,10 @@ use super::engine::Head;
 use super::log_store::StoreError;
 use crate::files::{File, Files, Open};
 
-/// The version of everything under the data directory that this build writes. A newer one is refused. With 2, sled's log lies in frames; with 3, the
-/// newest of them lie in a journal.
+/// The version of the data directory's format. A newer version is rejected. Version 2 stores sled's log in frames, and version 3
+/// adds the journal.
 const DISK_FORMAT: u32 = 3;
-/// One page: large enough for all promises, small enough to be one write.
+/// A slot is one page: large enough for the record, and small enough for a single write.
 const SLOT_BYTES: usize = 4096;
 const MARK: &[u8; 4] = b"QGRD";
 const HEADER_BYTES: usize = 12;
@@ -26,7 +26,7 @@ const FILE: &str = "guard";
 /// Everything this node must not forget, whatever happens to its log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct GuardRecord {
-    /// Which of the slots is the newer one.
+    /// A sequence number that identifies the newer slot.
     #[prost(uint64, tag = "1")]
     pub(crate) generation: u64,
     /// The version of everything under the data directory.
@@ -38,7 +38,7 @@ pub(crate) struct GuardRecord {
     /// The node this data belongs to.
     #[prost(uint64, tag = "4")]
     pub(crate) node: u64,
-    /// Drawn when the directory was created: an emptied disk under the same node id has another.
+    /// A random id generated when the directory was created. A wiped disk gets a new store id, even with the same node id.
     #[prost(string, tag = "5")]
     pub(crate) store_id: String,
     /// Which engine keeps the log.
@@ -56,7 +56,7 @@ pub(crate) struct GuardRecord {
     /// A position that the durable log has reached.
     #[prost(message, optional, tag = "10")]
     pub(crate) high_water: Option<peer::LogId>,
-    /// The members that let this node in; those who founded their cluster have none.
+    /// The members that admitted this node. Empty for a founder.
     #[prost(message, repeated, tag = "11")]
     pub(crate) hosts: Vec<peer::Member>,
 }
@@ -72,15 +72,15 @@ impl GuardRecord {
     }
 }
 
-/// The promises on disk. One owner writes them.
+/// The open guard file. It has a single writer.
 #[derive(Debug)]
 pub(crate) struct Guard {
     path: PathBuf,
     file: Box<dyn File>,
-    promises: GuardRecord,
+    record: GuardRecord,
     /// Which of the two slots was synced last. It is left alone until the other one is synced too.
     synced_slot: u64,
-    /// Whether the promises are on disk for certain, not only with the system.
+    /// Whether the current record has been fsynced.
     is_synced: bool,
 }
 
@@ -90,7 +90,7 @@ impl Guard {
     /// # Errors
     /// If the file cannot be read, is damaged in both slots, or was written by a newer version.
     pub(crate) fn open(files: &dyn Files, dir: &Path) -> Result<Option<Guard>, StoreError> {
-        let Some((synced_slot, promises)) = read(files, dir)? else {
+        let Some((synced_slot, record)) = read(files, dir)? else {
             return Ok(None);
         };
         let path = dir.join(FILE);
@@ -101,13 +101,13 @@ impl Guard {
         let mut guard = Guard {
             path,
             file,
-            promises,
+            record,
             synced_slot,
             is_synced: true,
         };
-        if guard.promises.disk_format < DISK_FORMAT {
-            // Before anything is written in a form that older programs would take for a loss.
-            guard.update(|promises| promises.disk_format = DISK_FORMAT)?;
+        if guard.record.disk_format < DISK_FORMAT {
+            // Raise the version before writing anything in the new format, which older programs would mistake for data loss.
+            guard.update(|record| record.disk_format = DISK_FORMAT)?;
         }
         Ok(Some(guard))
     }
@@ -117,7 +117,7 @@ impl Guard {
     /// # Errors
     /// As [`Guard::open`].
     pub(crate) fn peek(files: &dyn Files, dir: &Path) -> Result<Option<GuardRecord>, StoreError> {
-        Ok(read(files, dir)?.map(|(_, promises)| promises))
+        Ok(read(files, dir)?.map(|(_, record)| record))
     }
 
     /// Creates the guard of a new data directory, durable when this returns.
@@ -127,17 +127,17 @@ impl Guard {
     pub(crate) fn create(
         files: &dyn Files,
         dir: &Path,
-        promises: GuardRecord,
+        record: GuardRecord,
     ) -> Result<Guard, StoreError> {
-        let promises = GuardRecord {
+        let record = GuardRecord {
             generation: 0,
             disk_format: DISK_FORMAT,
-            ..promises
+            ..record
         };
         let (path, draft) = (dir.join(FILE), dir.join("guard.new"));
         let write = || {
             let file = files.open(&draft, Open::Create)?;
-            let slot = write_slot(&promises);
+            let slot = write_slot(&record);
             file.write_all_at(&[slot.clone(), slot].concat(), 0)?;
             file.sync_data()?;
             files.rename(&draft, &path)?;
@@ -148,18 +148,18 @@ impl Guard {
         Ok(Guard {
             path,
             file,
-            promises,
+            record,
             synced_slot: 0,
             is_synced: true,
         })
     }
 
     /// The current record.
-    pub(crate) fn promises(&self) -> &GuardRecord {
-        &self.promises
+    pub(crate) fn record(&self) -> &GuardRecord {
+        &self.record
     }
 
-    /// Changes the promises; durable when this returns.
+    /// Changes the record, and fsyncs it.
     ///
     /// # Errors
     /// If the slot cannot be written or synced. The node must stop then.
@@ -176,22 +176,21 @@ impl Guard {
         Ok(())
     }
 
-    /// Changes the promises without waiting for the disk: a process that dies leaves them behind, a power cut may not, and then
-    /// those that were synced last hold.
+    /// Changes the record without an fsync. The change survives a process crash. After a power cut, the last synced record may apply instead.
     ///
     /// # Errors
     /// If the slot cannot be written. The node must stop then.
     pub(crate) fn note(&mut self, change: impl FnOnce(&mut GuardRecord)) -> Result<(), StoreError> {
-        change(&mut self.promises);
-        self.promises.generation += 1;
+        change(&mut self.record);
+        self.record.generation += 1;
         self.is_synced = false;
         let at = self.spare_slot() * SLOT_BYTES as u64;
         self.file
-            .write_all_at(&write_slot(&self.promises), at)
+            .write_all_at(&write_slot(&self.record), at)
             .map_err(StoreError::guard(&self.path))
     }
 
-    /// Whether the promises are on disk for certain.
+    /// Whether the current record has been fsynced.
     pub(crate) fn is_synced(&self) -> bool {
         self.is_synced
     }
@@ -200,22 +199,21 @@ impl Guard {
         1 - self.synced_slot
     }
 
-    /// Whether the log that was found keeps what is promised here.
+    /// Checks that the log still has the vote and entries that this record lists.
     ///
-    /// A crash between the two writes of a vote leaves the log one vote behind: that is no loss, the guard has it. A log behind
-    /// the confirmed vote is an older copy, or empty.
+    /// A crash between the two writes of a vote leaves the log one vote behind. That is not a loss, because the guard has the
+    /// vote. A log that is behind the confirmed vote is an older copy, or is empty.
     ///
     /// # Errors
-    /// What is lost.
+    /// A [`Loss`] that describes the missing data.
     pub(crate) fn check(&self, head: &Head) -> Result<(), Loss> {
-        let promises = &self.promises;
-        let has_promised = promises.initialized
-            || promises.confirmed_vote.is_some()
-            || promises.high_water.is_some();
+        let record = &self.record;
+        let has_promised =
+            record.initialized || record.confirmed_vote.is_some() || record.high_water.is_some();
         if has_promised && head.is_empty() {
             return Err(Loss::Everything);
         }
-        if let Some(confirmed) = promises.confirmed_vote {
+        if let Some(confirmed) = record.confirmed_vote {
             let age = |vote: peer::Vote| (vote.term, vote.committed);
             match head.vote {
                 Some(found) if age(found) >= age(confirmed) => {}
@@ -227,7 +225,7 @@ impl Guard {
                 }
             }
         }
-        if let Some(promised) = promises.high_water {
+        if let Some(promised) = record.high_water {
             let end = head.end();
             if end.is_none_or(|end| end.index < promised.index || end.term < promised.term) {
                 return Err(Loss::Tail {
@@ -240,18 +238,18 @@ impl Guard {
     }
 }
 
-/// How a log falls short of what its node promised.
+/// Data that a node acknowledged but no longer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Loss {
     /// The log is empty.
     #[error("the log is empty, but this node has already voted or stored entries")]
     Everything,
-    /// The vote is older than the promised one.
+    /// The stored vote is older than a vote that the node cast.
     #[error("the log's last vote is of term {found}, but this node voted in term {promised}")]
     Vote {
-        /// The term of the promised vote.
+        /// The term of the vote that the node cast.
         promised: u64,
-        /// The term of the vote that is there; 0 if there is none.
+        /// The term of the stored vote; 0 if there is none.
         found: u64,
     },
     /// The log ends too early.
@@ -264,7 +262,7 @@ pub enum Loss {
     },
 }
 
-/// The newest slot that is whole, and its number.
+/// Returns the number and the record of the newest valid slot.
 fn read(files: &dyn Files, dir: &Path) -> Result<Option<(u64, GuardRecord)>, StoreError> {
     let path = dir.join(FILE);
     let bytes = match files.read(&path) {
@@ -274,19 +272,19 @@ fn read(files: &dyn Files, dir: &Path) -> Result<Option<(u64, GuardRecord)>, Sto
     let slots = (0..).zip(bytes.chunks(SLOT_BYTES));
     let newest = slots
         .filter_map(|(number, slot)| Some((number, read_slot(slot)?)))
-        .max_by_key(|(_, promises)| promises.generation);
-    let (number, promises) = newest.ok_or(StoreError::GuardDamaged { path })?;
-    if promises.disk_format > DISK_FORMAT {
+        .max_by_key(|(_, record)| record.generation);
+    let (number, record) = newest.ok_or(StoreError::GuardDamaged { path })?;
+    if record.disk_format > DISK_FORMAT {
         return Err(StoreError::TooNew {
-            found: promises.disk_format,
+            found: record.disk_format,
             known: DISK_FORMAT,
         });
     }
-    Ok(Some((number, promises)))
+    Ok(Some((number, record)))
 }
 
-fn write_slot(promises: &GuardRecord) -> Vec<u8> {
-    let body = promises.encode_to_vec();
+fn write_slot(record: &GuardRecord) -> Vec<u8> {
+    let body = record.encode_to_vec();
     assert!(
         HEADER_BYTES + body.len() <= SLOT_BYTES,
         "ids and positions fit a slot many times over"

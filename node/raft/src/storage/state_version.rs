@@ -8,24 +8,24 @@ use quorate_core::version::StateVersion;
 use super::log_store::LogStore;
 use crate::start_error::StartError;
 
-/// The catalogue's entry for the version that the state on this disk has come to.
-pub(crate) const CATALOGUED: &str = "state-version";
+/// The catalogue key for the stored state's version.
+pub(crate) const CATALOGUE_KEY: &str = "state-version";
 
-/// The log holds what this program does not know. To leave it out would make this node differ from the others for good.
+/// A log entry is too new for this program. Skipping it would make this node diverge permanently.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "entry {index} of the log is of a newer program ({what}): start this node with the program that the other nodes run"
+    "entry {index} of the log requires a newer program ({what}): start this node with the program that the other nodes run"
 )]
 pub(crate) struct Unknown {
-    /// The entry.
+    /// The entry's index.
     pub(crate) index: u64,
     /// The unknown item.
     pub(crate) what: String,
 }
 
-/// Refuses a disk whose state has come to a version that this program does not know.
+/// Fails if the stored state version is newer than `known`.
 pub(crate) fn check(log: &LogStore, known: StateVersion) -> Result<(), StartError> {
-    let Some(bytes) = log.catalogue_get(CATALOGUED) else {
+    let Some(bytes) = log.catalogue_get(CATALOGUE_KEY) else {
         return Ok(());
     };
     let number = bytes
@@ -38,12 +38,12 @@ pub(crate) fn check(log: &LogStore, known: StateVersion) -> Result<(), StartErro
     Err(StartError::StateTooNew { found, known })
 }
 
-/// Notes on disk, for [`check`] at the next start, that the state's version has risen, if it has.
+/// If the state version has risen, stores the new version for [`check`] at the next start.
 pub(crate) async fn note(log: &LogStore, from: StateVersion, to: StateVersion) -> io::Result<()> {
     if to <= from {
         return Ok(());
     }
-    log.catalogue_put(CATALOGUED, Some(entry(to))).await
+    log.catalogue_put(CATALOGUE_KEY, Some(entry(to))).await
 }
 
 /// The catalogue's entry for a version.

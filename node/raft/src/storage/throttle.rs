@@ -5,45 +5,45 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 /// The size of one slice of encoding: a fifth of a millisecond of work, less than a write takes.
-const STRETCH_BYTES: usize = 32 << 10;
-/// After each stretch. All of them add 13 ms to a MiB.
-const REST: Duration = Duration::from_micros(400);
+const SLICE_BYTES: usize = 32 << 10;
+/// The pause after each slice. The pauses add 13 ms per MiB.
+const PAUSE: Duration = Duration::from_micros(400);
 
-/// Whether others are to be considered.
+/// Determines whether encoding pauses between slices.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
-    rest: fn(Duration),
+pub(crate) struct Throttle {
+    pause: fn(Duration),
 }
 
-impl Pace {
+impl Throttle {
     /// Without pauses, for when nothing is being served.
-    pub(crate) const FULL: Self = Self::resting_by(|_| ());
+    pub(crate) const FULL: Self = Self::pausing_with(|_| ());
 
     /// Leaves most of the CPU to other threads, if `rest` sleeps for the time that it is given.
-    pub(crate) const fn resting_by(rest: fn(Duration)) -> Self {
-        Self { rest }
+    pub(crate) const fn pausing_with(pause: fn(Duration)) -> Self {
+        Self { pause }
     }
 
     /// Wraps `out`, and limits writes to it to this rate.
     pub(crate) fn hold(self, out: impl Write) -> impl Write {
-        Stretches {
+        ThrottledWriter {
             out,
             written: 0,
-            between: move || (self.rest)(REST),
+            between: move || (self.pause)(PAUSE),
         }
     }
 }
 
-struct Stretches<W, F> {
+struct ThrottledWriter<W, F> {
     out: W,
-    /// Of this stretch.
+    /// The bytes written in the current slice.
     written: usize,
     between: F,
 }
 
-impl<W: Write, F: FnMut()> Write for Stretches<W, F> {
+impl<W: Write, F: FnMut()> Write for ThrottledWriter<W, F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.written >= STRETCH_BYTES {
+        if self.written >= SLICE_BYTES {
             (self.between)();
             self.written = 0;
         }
@@ -63,22 +63,18 @@ mod tests {
 
     #[test]
     fn all_arrives_with_a_rest_between_stretches_and_none_after_the_last() {
-        for (length, expected) in [
-            (STRETCH_BYTES, 0),
-            (STRETCH_BYTES + 1, 1),
-            (5 * STRETCH_BYTES, 4),
-        ] {
+        for (length, expected) in [(SLICE_BYTES, 0), (SLICE_BYTES + 1, 1), (5 * SLICE_BYTES, 4)] {
             let body: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
             let mut rests = 0;
-            let mut stretches = Stretches {
+            let mut writer = ThrottledWriter {
                 out: Vec::new(),
                 written: 0,
                 between: || rests += 1,
             };
             for row in body.chunks(512) {
-                stretches.write_all(row).unwrap();
+                writer.write_all(row).unwrap();
             }
-            assert!(stretches.out == body, "{length}");
+            assert!(writer.out == body, "{length}");
             assert_eq!(rests, expected, "{length}");
         }
     }

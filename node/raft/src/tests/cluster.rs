@@ -26,7 +26,7 @@ use crate::{Arrival, Consensus, ConsensusConfig, EngineKind, Member, Proposed, S
 /// How long anything in these tests may take: the machines that run them are busy.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Soon enough for every test, late enough for a busy machine.
+/// A deadline that allows for a busy machine.
 pub(super) fn deadline() -> Instant {
     Instant::now() + TIMEOUT
 }
@@ -40,7 +40,7 @@ pub(super) async fn eventually(what: &str, mut fact: impl FnMut() -> bool) {
     }
 }
 
-/// A change that is easy to find again.
+/// A command that creates an ECS cluster, which [`has`] can then look for.
 pub(super) fn create(name: &str, request: u128) -> Item {
     let name: ClusterName = name.parse().unwrap();
     let command = Command::CreateCluster {
@@ -100,7 +100,7 @@ impl Cluster {
         Self::start_with(size, engine, |_| ()).await
     }
 
-    /// The same with other settings.
+    /// Like [`Cluster::start`], but `adjust` changes each node's settings.
     pub(super) async fn start_with(
         size: u64,
         engine: EngineKind,
@@ -109,7 +109,7 @@ impl Cluster {
         Self::start_without(size, 0, engine, adjust).await
     }
 
-    /// The same but for one member, which is `absent`: [`Cluster::restart`] starts it, with an empty disk.
+    /// Starts all members except `absent`. [`Cluster::restart`] starts that member later, with an empty disk.
     pub(super) async fn start_without(
         size: u64,
         absent: u64,
@@ -172,7 +172,7 @@ impl Cluster {
         let stopping = stop.clone();
         let serving = consensus.runtime().spawn(async move {
             let incoming = TcpListenerStream::new(listener);
-            // Without waiting for open streams, as when a process ends.
+            // Stop without waiting for open streams, as a process does when it exits.
             let serving = Server::builder()
                 .add_service(service)
                 .serve_with_incoming(incoming);
@@ -204,7 +204,7 @@ impl Cluster {
     }
 
     /// Starts a copy of a node's disk beside it, at an address of its own.
-    pub(super) async fn start_twin(&self, node: u64, copy: &TempDir) -> Consensus {
+    pub(super) async fn start_duplicate(&self, node: u64, copy: &TempDir) -> Consensus {
         let mut config = self.config(node);
         config.members.retain(|member| member.node.0 == node);
         config.members[0].peer_address = "127.0.0.1:1".to_owned();
@@ -212,7 +212,7 @@ impl Cluster {
         start(config).await.unwrap()
     }
 
-    /// The same with other settings than it had.
+    /// Restarts a node with changed settings.
     pub(super) async fn restart_with(
         &mut self,
         node: u64,
@@ -230,7 +230,7 @@ impl Cluster {
         self.run_with(config, socket.listen(64).unwrap()).await;
     }
 
-    /// Lets a new node in, with an address and a disk of its own, and starts it.
+    /// Admits and starts a new node.
     pub(super) async fn join(&mut self, replaces: Option<u64>) -> u64 {
         let node = self.members.len() as u64 + 1;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -280,7 +280,7 @@ impl Cluster {
         let _ = running.serving.await;
     }
 
-    /// Ends a node at once, in the middle of whatever it does: no hand-over, no last words.
+    /// Stops a node abruptly, without a leadership transfer or a clean shutdown.
     pub(super) async fn kill(&mut self, node: u64) {
         let running = self.nodes.remove(&node).unwrap();
         running.stop.cancel();
@@ -356,7 +356,7 @@ impl Cluster {
         *self.nodes.keys().find(|node| **node != leader).unwrap()
     }
 
-    /// Writes a change by way of `node`.
+    /// Creates the ECS cluster `name` through `node`.
     pub(super) async fn write(&self, node: u64, name: &str, request: u128) -> Proposed {
         self.on(node)
             .submit(vec![create(name, request)], deadline())
@@ -364,7 +364,7 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Waits until all have applied as much as any has, and compares what came of it.
+    /// Waits until all nodes have applied the same index, and asserts that their states are equal.
     pub(super) async fn expect_equal_states(&self) {
         let applied = |running: &Running| *running.consensus.applied().borrow();
         let mut states = Vec::new();
@@ -392,7 +392,7 @@ impl Cluster {
         }
     }
 
-    /// Ends the test in order.
+    /// Shuts down all nodes cleanly.
     pub(super) async fn end(mut self) {
         let nodes: Vec<u64> = self.nodes.keys().copied().collect();
         for node in nodes {
@@ -421,7 +421,7 @@ pub(super) fn has(consensus: &Consensus, name: &str) -> bool {
     consensus.state().cluster(&name.parse().unwrap()).is_some()
 }
 
-/// A change that would count if it were done twice: each registration makes a revision.
+/// A command that is not idempotent: each registration creates a new revision.
 pub(super) fn register(family: &str, request: u128) -> Item {
     let document = serde_json::json!({
         "family": family,

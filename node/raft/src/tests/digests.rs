@@ -1,4 +1,4 @@
-//! A node whose state is not what the entries made of it elsewhere.
+//! Tests that a node whose state has diverged from the majority's stops.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::storage::log_store::{self, StoreConfig};
 use crate::storage::snapshot::Snapshots;
 use crate::{EngineKind, StartError, StopReason, Threads};
 
-/// The state with one letter changed, as a damaged memory or another program would have it.
+/// The state with one letter changed, as by a memory fault or a different program.
 fn changed(state: &State) -> State {
     let mut bytes = Vec::new();
     snapshot::write(state, &mut bytes).unwrap();
@@ -28,7 +28,7 @@ fn changed(state: &State) -> State {
     snapshot::read(&mut bytes.as_slice()).unwrap()
 }
 
-/// Puts the changed state in place of the right one, as the newest snapshot of a node that does not run.
+/// Replaces a stopped node's newest snapshot with the changed state.
 async fn change_disk(dir: &Path, node: u64, cluster_id: &str) {
     let disk = Disk {
         files: Arc::new(Fs),
@@ -45,15 +45,17 @@ async fn change_disk(dir: &Path, node: u64, cluster_id: &str) {
     let log = log_store::open(&config).unwrap();
     let place = dir.join("snapshots");
     let (snapshots, state) = Snapshots::open(disk, &place, cluster_id, &log).unwrap();
-    let moment = snapshots.newest().unwrap().moment;
-    snapshots.write(&changed(&state.unwrap()), moment).unwrap();
+    let applied_state = snapshots.newest().unwrap().applied_state;
+    snapshots
+        .write(&changed(&state.unwrap()), applied_state)
+        .unwrap();
     log.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_state_differs_from_that_of_the_majority_stops_for_good() {
     let mut cluster = Cluster::start_with(3, EngineKind::Segments, |config| {
-        // Longer than nodes take to ask each other once: a digest that is followed by the next at once may be compared by nobody.
+        // The interval must exceed one round of comparison. Otherwise each digest could be superseded before it is compared.
         config.digest_every = Duration::from_secs(5);
         config.snapshot_every = 10;
     })

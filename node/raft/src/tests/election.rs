@@ -1,4 +1,4 @@
-//! One leader at a time: emptied founders, leaders without a majority, and disks that stall.
+//! Tests elections with founders whose disks were wiped, leaders without a majority, and stalled disks.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The leader goes; what was acknowledged stays, and what was tried again is done once.
+//! Tests leader failover: acknowledged writes survive, and a retried request takes effect only once.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -114,7 +114,7 @@ async fn a_request_tried_again_under_another_leader_is_done_once() {
     cluster.end().await;
 }
 
-/// Agents of nodes that are gone can register nowhere then: their tasks are not to be given up for it.
+/// Without a majority, the agents of failed nodes cannot register anywhere. Their tasks must not be declared lost for that reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_majority_counts_no_instance_as_silent() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;

@@ -1,4 +1,4 @@
-//! The machine's files, with a simulated latency and an observer.
+//! A wrapper around the real file system that adds simulated latency and lets a test observe each operation.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,19 +7,19 @@ use std::{fmt, io};
 use crate::files::{File, Files, Fs, Lock, Metadata, Open};
 
 pub(super) struct Watched {
-    look: Box<dyn Fn() -> Duration + Send + Sync>,
+    hook: Box<dyn Fn() -> Duration + Send + Sync>,
 }
 
 impl Watched {
-    /// `look` is called at each use, and says what work on the disk takes now.
-    pub(super) fn new(look: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+    /// `hook` is called at each operation, and returns the current simulated latency.
+    pub(super) fn new(hook: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self {
-            look: Box::new(look),
+            hook: Box::new(hook),
         }
     }
 
     fn fs(&self) -> Fs {
-        (self.look)();
+        (self.hook)();
         Fs
     }
 }
@@ -68,6 +68,6 @@ impl Files for Watched {
     }
 
     fn take_latency(&self) -> Duration {
-        (self.look)()
+        (self.hook)()
     }
 }

@@ -13,13 +13,13 @@ use super::files::Watched;
 use crate::clock::Clock;
 use crate::{ConsensusConfig, EngineKind};
 
-/// The node whose disk is slow, and the one whose clock is wrong; 0: none. Each is for one test.
+/// The id of the node with a slow disk, or 0 for none. The next static selects the node with a wrong clock. Each is used by one test.
 static SLOW: AtomicU64 = AtomicU64::new(0);
 static WRONG: AtomicU64 = AtomicU64::new(0);
 
-/// What a write takes on the slow disk: longer than the shortest election.
+/// The write latency of the slow disk, which exceeds the shortest election timeout.
 const LATENCY: Duration = Duration::from_millis(700);
-/// From the first slow write on: long enough for a busy machine, and far shorter than the test's patience.
+/// The time allowed for the transfer, from the first slow write. It suits a busy machine, and is much shorter than the test's timeout.
 const SOON: Duration = Duration::from_secs(30);
 
 fn with_disks(config: &mut ConsensusConfig) {
@@ -38,7 +38,7 @@ fn with_clocks(config: &mut ConsensusConfig) {
     });
 }
 
-/// Writes by way of a node that does not lead, until another leads than did.
+/// Writes through a follower until a node other than `old` leads.
 async fn write_until_another_leads(cluster: &Cluster, old: u64) -> u64 {
     let writer = cluster.follower().await;
     let mut number = 0;

@@ -1,4 +1,4 @@
-//! Proposals of a follower: they hop to the leader together, and each gets what is its own.
+//! Tests that a follower forwards proposals to the leader in batches, and that each caller gets its own response.
 #![allow(clippy::unwrap_used)]
 
 use std::future::pending;
@@ -13,12 +13,12 @@ use tower::{ServiceExt as _, service_fn};
 use super::cluster::{Cluster, create, deadline, eventually};
 use crate::{Connect, EngineKind, ProposeError, Wire};
 
-/// Calls with proposals that were made in the test that counts them.
+/// The number of `Propose` calls made through [`counting`].
 static CALLS: AtomicUsize = AtomicUsize::new(0);
-/// Whether the next of them gets lost, in the test of that.
+/// Whether [`losing`] drops the next `Propose` call.
 static LOSES_NEXT: AtomicBool = AtomicBool::new(false);
 
-/// TCP that loses calls with proposals where `loses` says so.
+/// A TCP connection that drops a `Propose` call whenever `loses` returns true.
 fn line(peer_address: &str, loses: fn() -> bool) -> Wire {
     let wire = Connect::tcp().to(peer_address);
     Wire::new(service_fn(move |call: http::Request<Body>| {
@@ -63,13 +63,13 @@ async fn many_proposals_travel_in_few_calls_and_each_gets_its_own_answer() {
     });
     for (number, proposed) in (1..).zip(join_all(proposing).await) {
         let outcomes = proposed.unwrap().outcomes;
-        let told = format!("{outcomes:?}");
+        let text = format!("{outcomes:?}");
         if is_refused(number) {
-            assert!(outcomes[0].is_err(), "{number} got {told}");
+            assert!(outcomes[0].is_err(), "{number} got {text}");
         } else {
             assert!(
-                told.contains(&format!("(many-{number})")),
-                "{number} got {told}"
+                text.contains(&format!("(many-{number})")),
+                "{number} got {text}"
             );
         }
     }
@@ -82,8 +82,9 @@ async fn many_proposals_travel_in_few_calls_and_each_gets_its_own_answer() {
 async fn an_undecodable_proposal_affects_no_other() {
     let cluster = Cluster::start(3, EngineKind::Segments).await;
     let follower = cluster.on(cluster.follower().await);
-    let hop = &follower.shared.submitter.hop;
-    let nonsense = (0..3).map(|_| hop.take(vec![Bytes::from_static(b"nonsense")], deadline()));
+    let proposal_forwarder = &follower.shared.submitter.proposal_forwarder;
+    let nonsense =
+        (0..3).map(|_| proposal_forwarder.take(vec![Bytes::from_static(b"nonsense")], deadline()));
     let sense = (1..=20_u128).map(|number| {
         let item = create(&format!("beside-{number}"), number);
         follower.submit(vec![item], deadline())
@@ -104,7 +105,7 @@ async fn a_call_that_is_lost_does_not_hold_up_the_next() {
         config.connect = Connect::new(losing);
     })
     .await;
-    // Until then nodes have something to propose, too.
+    // Wait until the nodes have recorded themselves, because that also sends proposals.
     eventually("three records on each node", || {
         (1..=3).all(|node| cluster.on(node).state().nodes().count() == 3)
     })

@@ -19,7 +19,7 @@ use crate::{Consensus, EngineKind, digests};
 
 const TASKS: u128 = 100_000;
 const TASKS_AT_ONCE: u128 = 100;
-/// Who write at the same time, each one thing after the other, and for how long.
+/// The number of concurrent writers. Each sends one write at a time.
 const WRITERS: u64 = 8;
 const MEASURED: Duration = Duration::from_secs(15);
 
@@ -94,7 +94,7 @@ async fn fill(node: &Consensus) {
     }
 }
 
-/// The median and the 99th of a hundred writes, in the time that is measured.
+/// Returns the p50 and p99 write latency over the measurement period.
 async fn writes(node: &Consensus) -> (Duration, Duration) {
     static NEXT: AtomicU64 = AtomicU64::new(1 << 32);
     let end = Instant::now() + MEASURED;
@@ -116,7 +116,7 @@ async fn writes(node: &Consensus) -> (Duration, Duration) {
     (took[took.len() / 2], took[took.len() * 99 / 100])
 }
 
-/// Prints how long writes take by themselves, and while `work` is done again and again.
+/// Prints the write latency with and without `work` running in a loop.
 async fn compare(node: &Consensus, name: &str, work: impl AsyncFn()) {
     let without = writes(node).await;
     let (begun, mut done) = (Instant::now(), 0);

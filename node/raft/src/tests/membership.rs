@@ -1,4 +1,4 @@
-//! Membership changes while the cluster runs; a node's identity does not.
+//! Tests adding, replacing, moving and removing nodes in a running cluster.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::cluster::{Cluster, change_node, create, deadline, eventually, has};
 use super::files::Watched;
 use crate::{Consensus, ConsensusConfig, EngineKind, StopReason};
 
-/// Who votes; nobody while that is being changed, for until then those of before are needed as well.
+/// The voters. Empty during a membership change, because the old voters are still needed then.
 fn voters(consensus: &Consensus) -> Vec<u64> {
     let metrics = consensus.shared.raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -24,7 +24,7 @@ fn voters(consensus: &Consensus) -> Vec<u64> {
     }
 }
 
-/// The settings of founding are the founders': later a node may have lost them, or have those of another day.
+/// The founding settings matter only at bootstrap. Later they may be missing or outdated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn initialized_nodes_find_each_other_by_their_stored_members() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
@@ -64,7 +64,7 @@ async fn a_founder_of_another_region_does_not_take_part() {
     cluster.end().await;
 }
 
-/// The leader too, which hands over first.
+/// The leader can be replaced too. It transfers leadership first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_replaced_by_a_new_one_and_stops_by_itself() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
@@ -83,7 +83,7 @@ async fn a_node_is_replaced_by_a_new_one_and_stops_by_itself() {
     cluster.write(new, "after", 2).await;
     cluster.on(new).barrier(deadline()).await.unwrap();
     assert!(has(cluster.on(new), "before") && has(cluster.on(new), "after"));
-    // Nor does it come back.
+    // The removed node also stops after a restart.
     cluster.restart(old).await;
     let reason = cluster.on(old).stopped().await;
     assert!(matches!(reason, StopReason::Removed(_)), "{reason:?}");
@@ -127,7 +127,7 @@ async fn a_node_that_comes_back_at_another_address_is_itself() {
         })
     })
     .await;
-    // And it leads from there, too.
+    // The node can also lead from its new address.
     let leader = cluster.leader().await;
     assert!(
         cluster
@@ -161,7 +161,7 @@ async fn expect_copy_refused(mut cluster: Cluster, original: u64) {
     let copy = cluster.copy(original);
     cluster.restart(original).await;
     cluster.on(original).barrier(deadline()).await.unwrap();
-    let duplicate_node = cluster.start_twin(original, &copy).await;
+    let duplicate_node = cluster.start_duplicate(original, &copy).await;
     let reason = duplicate_node.stopped().await;
     let StopReason::Copy(_) = &reason else {
         panic!("{reason:?}")
@@ -187,7 +187,7 @@ async fn without_a_majority_no_node_leaves() {
     let asked = cluster.on(alone).submit(vec![item], soon).await;
     assert!(asked.is_err(), "{asked:?}");
     assert_eq!(voters(cluster.on(alone)), [1, 2, 3]);
-    // It was asked for, and never refused: when the others are back it may be done, or not, but never by half.
+    // The removal's outcome is unknown. When the other nodes return, it must take effect completely or not at all.
     for node in &others {
         cluster.restart(*node).await;
     }

@@ -67,7 +67,7 @@ async fn a_node_far_behind_gets_a_snapshot(engine: EngineKind) {
         "it came by snapshot"
     );
     cluster.expect_equal_states().await;
-    // What was installed is also what it starts from.
+    // The node must also restart from the installed snapshot.
     cluster.stop(behind).await;
     cluster.restart(behind).await;
     cluster.on(behind).barrier(deadline()).await.unwrap();
@@ -113,7 +113,7 @@ async fn a_known_node_with_an_empty_disk_is_refused() {
     cluster.end().await;
 }
 
-/// A whole data directory put back from an older copy, guard and all, looks sound to the node itself; the others know better.
+/// A node cannot detect that its whole data directory, including the guard file, was restored from an older copy. Its peers detect it.
 async fn a_node_on_an_older_copy_of_its_disk_is_refused(engine: EngineKind) {
     let mut cluster = Cluster::start(3, engine).await;
     let leader = cluster.leader().await;
@@ -150,7 +150,7 @@ async fn a_node_on_an_older_copy_of_its_disk_is_refused(engine: EngineKind) {
         "{why}"
     );
     assert!(reason.to_string().contains("new id"), "{reason}");
-    // Nobody else is harmed.
+    // The other nodes are unaffected.
     cluster.stop(old).await;
     let leader = cluster.leader().await;
     cluster.write(leader, "afterwards", 1000).await;
@@ -168,7 +168,7 @@ async fn a_node_on_an_older_copy_of_its_disk_is_refused_on_segments() {
     a_node_on_an_older_copy_of_its_disk_is_refused(EngineKind::Segments).await;
 }
 
-/// Kills a follower, and puts its disk back to before the last entry that it acknowledged; gives the leader and the follower.
+/// Kills a follower, and rolls its disk back to before the last entry that it acknowledged. Returns the ids of the leader and the follower.
 async fn with_a_copy_of_a_moment_ago(cluster: &mut Cluster) -> (u64, u64) {
     let leader = cluster.leader().await;
     let old = cluster.follower().await;
@@ -187,7 +187,7 @@ async fn with_a_copy_of_a_moment_ago(cluster: &mut Cluster) -> (u64, u64) {
     (leader, old)
 }
 
-/// The leader knows at once what a follower held, before anybody told anybody.
+/// The leader knows what a follower has acknowledged even before watermarks are exchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_on_a_copy_of_a_moment_ago_is_refused() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
@@ -195,7 +195,7 @@ async fn a_follower_on_a_copy_of_a_moment_ago_is_refused() {
     cluster.restart(old).await;
     let reason = cluster.on(old).stopped().await;
     assert!(matches!(reason, StopReason::Refused(_)), "{reason:?}");
-    // Its disk remembers that, also where nobody is left who could say so.
+    // The rejection is stored on the node's disk, so it holds even when no peer is running.
     for node in 1..=3 {
         cluster.stop(node).await;
     }
@@ -205,7 +205,7 @@ async fn a_follower_on_a_copy_of_a_moment_ago_is_refused() {
     cluster.end().await;
 }
 
-/// Whether the node in the test of that reaches nobody.
+/// Whether calls through [`mute`] fail.
 static IS_MUTE: AtomicBool = AtomicBool::new(true);
 
 /// TCP that fails while [`IS_MUTE`].
@@ -222,7 +222,8 @@ fn mute(peer_address: &str) -> Wire {
     }))
 }
 
-/// The leader did not answer when the follower asked what it had held, so that it takes part with less.
+/// The leader does not answer the follower's first admission check, so the follower joins despite its data loss. The late
+/// response must still stop it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_answers_late_is_still_heard() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
@@ -238,7 +239,8 @@ async fn a_leader_that_answers_late_is_still_heard() {
     cluster.end().await;
 }
 
-/// Nobody was there who knew what the follower had lost, so that it voted for a leader without it. Whoever does know comes back, and keeps it.
+/// A follower loses data undetected, and helps to elect a leader that lacks the data. A node that still has the data returns, and
+/// must keep it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_committed_is_not_given_up_to_a_leader_without_it() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
@@ -250,7 +252,7 @@ async fn what_was_committed_is_not_given_up_to_a_leader_without_it() {
     cluster.stop(old).await;
     let copy = cluster.copy(old);
     cluster.restart(old).await;
-    // The first is known to be committed, on disk too, once the second is there.
+    // The second write ensures that the first write's commit position is on disk.
     for (name, request) in [("lost", 2), ("after", 3)] {
         cluster.write(leader, name, request).await;
     }
@@ -266,7 +268,7 @@ async fn what_was_committed_is_not_given_up_to_a_leader_without_it() {
     cluster.end().await;
 }
 
-/// What the others know is on their disks: it holds though all of them were down.
+/// Peers store watermarks on disk, so they detect a loss even after all of them have restarted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_others_witnessed_outlives_them() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
@@ -311,7 +313,7 @@ async fn a_node_whose_raft_core_panics_reports_that_it_has_stopped() {
     sent.unwrap();
     let reason = cluster.on(broken).stopped().await;
     assert!(matches!(reason, StopReason::Failed(_)), "{reason:?}");
-    // Two of three go on.
+    // The remaining two nodes keep serving.
     let leader = cluster
         .on(broken)
         .leadership()

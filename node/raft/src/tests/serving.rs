@@ -160,7 +160,7 @@ async fn the_leader_gets_the_heartbeats_of_instances_on_other_nodes() {
     let instance = InstanceId::from_u128(7);
     eventually("the leader heard of it", || {
         cluster.on(follower).hear(&instance);
-        // An instance that the state does not know is forgotten with the next pulse; before that it shows once.
+        // The instance is not in the state, so its heartbeat is visible only until the next tick.
         cluster.on(leader).heard().silent_ms.contains_key(&instance)
     })
     .await;

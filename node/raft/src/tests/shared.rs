@@ -56,11 +56,11 @@ async fn live_twice(dir: &Path) {
     // The clock stands still, and slows the cluster's time down.
     let now = consensus.state().now();
     assert!((86_400_000..86_460_000).contains(&now.0), "{now:?}");
-    let told = consensus
+    let worker_thread = consensus
         .spawn_blocking(|| thread::current().id())
         .await
         .unwrap();
-    assert_eq!(told, thread::current().id());
+    assert_eq!(worker_thread, thread::current().id());
     consensus.shutdown().await;
 
     let consensus = node(dir).await;

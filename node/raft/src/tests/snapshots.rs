@@ -1,4 +1,4 @@
-//! Snapshots between nodes: a transfer over a bad line, and a node that joins while the cluster is written to.
+//! Tests snapshot transfers over an unreliable connection, and to a node that joins during writes.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,20 +20,20 @@ use tower::{ServiceExt as _, service_fn};
 use super::cluster::{Cluster, create, deadline, eventually, has};
 use crate::{Connect, ConsensusConfig, EngineKind, LogLimits, Wire};
 
-/// The state that is transferred: large against a piece, and against what a line lets through.
+/// The number of large commands. The resulting state is much larger than one piece, and than one interrupted transfer.
 const LARGE: u128 = 24;
 const LARGE_BYTES: usize = 500_000;
-/// How many transfers the bad line breaks, and after how many bytes.
+/// How many transfers are interrupted. The next constant sets after how many bytes.
 const BROKEN: u64 = 3;
 const BROKEN_AFTER: u64 = 3 << 20;
-/// How long it is silent before that, so that what was sent arrives.
+/// The pause before each interruption, which lets the bytes already sent arrive.
 const SILENT: Duration = Duration::from_secs(1);
 
-/// Transfers that were begun, and bytes that were sent in them.
+/// The number of transfers started. The next static counts the bytes sent.
 static BEGUN: AtomicU64 = AtomicU64::new(0);
 static SENT: AtomicU64 = AtomicU64::new(0);
 
-/// TCP that breaks off the first few snapshots.
+/// A TCP connection that interrupts the first few snapshot transfers.
 fn bad_line(peer_address: &str) -> Wire {
     let endpoint = Endpoint::from_shared(format!("http://{peer_address}"));
     let channel = endpoint.unwrap().connect_lazy();
@@ -65,7 +65,7 @@ fn breaking(body: Body, is_broken: bool) -> Body {
     Body::new(StreamBody::new(frames))
 }
 
-/// A change that is large itself.
+/// A command with a large payload.
 fn large(request: u128) -> Item {
     let mut item = create(&format!("large-{request}"), request);
     if let Command::CreateCluster { document, .. } = &mut item.command {
@@ -75,7 +75,7 @@ fn large(request: u128) -> Item {
     item
 }
 
-/// Small limits of bytes, so that snapshots and purges come by them and not by the number of entries.
+/// Sets small byte limits, so that snapshots and purges are triggered by size instead of entry count.
 fn heavy(config: &mut ConsensusConfig) {
     config.log_limits = LogLimits {
         fresh_bytes: 2 << 20,
@@ -113,7 +113,7 @@ async fn a_transfer_over_a_bad_line_goes_on_where_it_broke_off() {
     let whole = LARGE as u64 * LARGE_BYTES as u64;
     assert!(begun > BROKEN, "{begun} transfers");
     println!("{sent} bytes were sent of a state of {whole}, in {begun} transfers");
-    // Begun anew each time, it would have been all that the broken ones carried besides.
+    // Without resumption, every byte of the interrupted transfers would have been sent again.
     let lost = sent.saturating_sub(whole);
     assert!(
         lost < (BROKEN - 1) * BROKEN_AFTER,
@@ -122,7 +122,7 @@ async fn a_transfer_over_a_bad_line_goes_on_where_it_broke_off() {
     cluster.end().await;
 }
 
-/// Four members, one of which has never been there: three are enough to begin.
+/// The cluster has four founders but starts with three. The fourth joins later with an empty disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_joins_under_load_while_snapshots_go_on() {
     let late = 4;
@@ -145,7 +145,7 @@ async fn a_new_node_joins_under_load_while_snapshots_go_on() {
         for request in 1_000_u128.. {
             let item = create(&format!("load-{request}"), request);
             writer.submit(vec![item], deadline()).await.unwrap();
-            // Until the new node has joined, and a while longer.
+            // Keep writing until shortly after the new node has joined.
             let joined = writer.status().matched.get(&NodeId(late)).copied();
             if joined > Some(before + 200) {
                 return request;

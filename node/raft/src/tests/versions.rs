@@ -1,4 +1,4 @@
-//! Programs of different versions: which refuse each other, and which must stop.
+//! Tests that incompatible versions reject each other, and that a node stops at data that is too new for it.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -39,7 +39,7 @@ async fn nodes_without_a_common_wire_version_refuse_each_other() {
     cluster.end().await;
 }
 
-/// Puts an entry of these items into the log, past all checks, and gives why the node stopped.
+/// Appends these items to the log without validation, and returns the reason why the node stopped.
 async fn stopped_by(items: &[Bytes]) -> String {
     let cluster = Cluster::start(1, EngineKind::Segments).await;
     let entry = Command(Entry::encode_with(Millis(1), items));

@@ -1,7 +1,7 @@
-//! One pipelined append stream: requests go out while replies are still on their way, up to a window; replies come back in the order of requests.
+//! The leader's side of a pipelined append stream. Several requests can be in flight, up to a window, and replies arrive in request order.
 //!
-//! A stream lasts for one replication session of openraft. Whatever goes wrong ends it, and openraft begins the next session at what the follower
-//! is known to have: there is nothing to repair here.
+//! A stream lasts for one openraft replication session. Any error ends the stream. No recovery is needed here, because openraft
+//! starts the next session from the follower's last known position.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,16 +25,16 @@ use super::{APPEND_BYTES, Address, RpcError, Wire, rpc_error};
 use crate::convert::{encode_entry, from_log_id, from_vote, to_log_id, to_vote};
 use crate::types::Types;
 
-/// Appends on their way at once: enough to keep a follower's disk busy while the leader encodes the next.
+/// The maximum number of appends in flight. It keeps a follower's disk busy while the leader encodes the next append.
 const WINDOW_REQUESTS: usize = 16;
-/// The same in bytes; bounds what a slow follower makes the leader hold.
+/// The maximum number of bytes in flight, which bounds the leader's memory use for a slow follower.
 const WINDOW_BYTES: usize = 8 << 20;
-/// A follower that answers nothing for this long, with appends on their way, is treated as gone. Generous: its disk may be slow.
+/// A follower that does not reply to an append within this time is treated as unreachable. The timeout allows for a slow disk.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Result<StreamAppendResult<Types>, RpcError>;
 
-/// How far each node has acknowledged the log of the term in which this node leads. Clones are the same record.
+/// The highest index that each follower has acknowledged in this leader's term. Clones share the table.
 #[derive(Clone, Default)]
 pub(super) struct Acknowledged(Arc<Mutex<BTreeMap<u64, Reach>>>);
 
@@ -61,14 +61,15 @@ impl Acknowledged {
         }
     }
 
-    /// What `node` has acknowledged, if that includes `index`.
+    /// The highest index that `node` has acknowledged, if it is at least `index`.
     fn beyond(&self, node: u64, index: u64) -> Option<u64> {
         let nodes = self.0.lock();
         nodes.get(&node)?.index.filter(|had| *had >= index)
     }
 }
 
-/// Opens a stream to `to` that carries `input`, and gives the answers in order. `is_heartbeat`: Raft takes no progress of the log from them.
+/// Opens a stream that sends `input` to `to`, and returns the responses in order. If `is_heartbeat` is set, Raft does not count
+/// the responses as replication progress.
 pub(super) fn pipeline<S>(
     mut client: RaftClient<Wire>,
     is_heartbeat: bool,
@@ -112,15 +113,15 @@ struct Session<S> {
     acknowledged: Acknowledged,
     /// The requests that are still to be sent; `None` once it has ended.
     input: Option<S>,
-    /// Parts of one append that are cut and not yet sent.
+    /// The unsent parts of an append that was split.
     parts: VecDeque<peer::AppendRequest>,
     /// The body of the call; none once it is closed.
     requests: Option<mpsc::Sender<peer::AppendRequest>>,
     replies: BoxStream<'static, Result<peer::AppendReply, Status>>,
     /// Size of each request without a reply, and when it was sent.
     in_flight: VecDeque<(usize, Instant)>,
-    /// Something was sent. Before that the call is not made: a node that is down would refuse it at once, and openraft, which pauses
-    /// before it hands over a request and nowhere else, would open stream after stream without a pause.
+    /// Whether a request has been queued. The gRPC call starts only then. A node that is down rejects the call at once, and
+    /// openraft backs off only before yielding a request, so an earlier call would cause a busy loop.
     is_initialized: bool,
     ended: bool,
 }
@@ -179,7 +180,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
                     self.in_flight.push_back((bytes, Instant::now()));
                     self.is_initialized = true;
                 }
-                // The call has ended; its replies say why.
+                // The call has ended. The reply stream returns the error.
                 Err(_) => self.requests = None,
             }
         }
@@ -215,14 +216,15 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
         }
     }
 
-    /// openraft takes a log that goes back for a bug of its own, and stops. It is the follower that must not go on.
+    /// Reports a follower that has lost acknowledged entries. If openraft saw the conflict, it would assume an internal bug and
+    /// stop the leader, although the follower is at fault.
     fn lost(&self, had: u64, lacks: u64) -> RpcError {
         let node = self.to.node;
         tracing::error!(
             node,
             had,
             lacks,
-            "this node lost entries that it had acknowledged, and gets no more; set its data directory aside and let it join under a new id"
+            "a follower lost entries that it had acknowledged, so replication to it has stopped; set its data directory aside and let it join under a new id"
         );
         rpc_error(&Status::failed_precondition(format!(
             "node {node} acknowledged entries up to {had}, and now lacks {lacks}"
@@ -253,7 +255,7 @@ async fn until_timeout(oldest: Option<Instant>) {
     }
 }
 
-/// The append as messages of up to [`APPEND_BYTES`] each; an entry that is bigger has one to itself.
+/// Splits an append into messages of up to [`APPEND_BYTES`]. A larger entry gets its own message.
 fn cut(to: &Address, request: AppendEntriesRequest<Types>) -> VecDeque<peer::AppendRequest> {
     let message = |prev: Option<LogIdOf<Types>>| peer::AppendRequest {
         vote: Some(from_vote(request.vote)),
@@ -345,7 +347,7 @@ mod tests {
         assert_eq!(acknowledged.beyond(2, 11), None, "it never had that");
         assert_eq!(acknowledged.beyond(2, 10), Some(10));
         assert_eq!(acknowledged.beyond(3, 1), None);
-        // A leader of a later term may find less: what was not committed is cut off.
+        // In a later term the follower's log may be shorter, because uncommitted entries can be truncated.
         acknowledged.begin(2, 8);
         assert_eq!(acknowledged.beyond(2, 10), None);
     }

@@ -5,23 +5,23 @@ use quorate_core::ArnScope;
 use tonic::Request;
 use tonic::metadata::{Ascii, MetadataValue};
 
-/// Where the call says it.
+/// The header that carries the sender's region and account.
 const HEADER: &str = "quorate-realm";
 
-/// Has a call say the `arn_scope` of its sender.
+/// Adds the sender's region and account to a request.
 pub fn put_arn_scope<T>(message: &mut Request<T>, arn_scope: &ArnScope) {
     let text = format!("{} {}", arn_scope.region, arn_scope.account);
     let value: MetadataValue<Ascii> = text.parse().expect("checked in Config::check");
     message.metadata_mut().insert(HEADER, value);
 }
 
-/// Why the sender of a call can not be one of us, and which setting to change. One that says nothing can.
+/// Returns an error message if the sender's region or account differs from `ours`. A request without the header is accepted.
 pub fn arn_scope_mismatch<T>(message: &Request<T>, ours: &ArnScope) -> Option<String> {
-    let said = message.metadata().get(HEADER)?.to_str().ok()?;
-    difference(said.split_once(' ')?, (&ours.region, &ours.account))
+    let header = message.metadata().get(HEADER)?.to_str().ok()?;
+    difference(header.split_once(' ')?, (&ours.region, &ours.account))
 }
 
-/// Why a node with the region and account `theirs` can not be in a cluster with `ours`.
+/// Compares two (region, account) pairs. If they differ, returns a message that says which setting to change.
 pub(crate) fn difference(theirs: (&str, &str), ours: (&str, &str)) -> Option<String> {
     let mut settings = [("region", theirs.0, ours.0), ("account", theirs.1, ours.1)].into_iter();
     let (setting, theirs, ours) = settings.find(|(_, theirs, ours)| theirs != ours)?;

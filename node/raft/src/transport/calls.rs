@@ -14,12 +14,12 @@ use super::{Address, MESSAGE_BYTES};
 use crate::membership::Member;
 use crate::membership::watermarks::Watermarks;
 
-/// The way to ask other nodes. Clones share connections.
+/// A client for calls to other nodes. Clones share connections.
 #[derive(Clone)]
 pub(crate) struct Calls {
     /// This node and its cluster.
     pub(crate) from: Address,
-    /// Where others reach this node.
+    /// This node's peer address.
     pub(crate) peer_address: String,
     /// The connections to use.
     pub(crate) channels: Arc<Channels>,
@@ -59,7 +59,7 @@ impl Calls {
             .map(Response::into_inner)
     }
 
-    /// Has the leader propose encoded items.
+    /// Forwards encoded items for the leader to propose.
     pub(crate) async fn propose(
         &self,
         to: &Member,
@@ -78,7 +78,7 @@ impl Calls {
             .map(Response::into_inner)
     }
 
-    /// Tells the leader which instances were heard, and how long ago.
+    /// Sends the leader the age of each instance's last heartbeat.
     pub(crate) async fn heard(
         &self,
         to: &Member,
@@ -123,7 +123,7 @@ impl Calls {
             .map(Response::into_inner)
     }
 
-    /// Tells what this node's disk holds.
+    /// Sends this node's watermarks to a peer.
     pub(crate) async fn peer_watermarks(
         &self,
         to: &Member,
@@ -142,7 +142,7 @@ impl Calls {
             .map(drop)
     }
 
-    /// Asks what a node's state came to at an entry.
+    /// Requests the digest of a peer's state at `index`.
     pub(crate) async fn digest(
         &self,
         to: &Member,
@@ -160,7 +160,7 @@ impl Calls {
             .map(Response::into_inner)
     }
 
-    /// Asks a node how its disk and clock are.
+    /// Requests a peer's disk health and wall-clock time.
     pub(crate) async fn vitals(
         &self,
         to: &Member,

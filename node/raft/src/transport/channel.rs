@@ -21,9 +21,9 @@ use tower::{ServiceExt as _, service_fn};
 use super::{Greeting, RecordedStores, store_check};
 use crate::types::NodeId;
 
-/// A node that does not take a connection within this is not there; the next try is for the caller to make.
+/// The timeout for opening a connection. The caller is responsible for retries.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A silent connection is probed this often, and given up after as long again: a host that lost power says no goodbye.
+/// The keepalive interval and timeout. Keepalives are needed because a host that loses power does not close its connections.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// The HTTP/2 window of a stream between nodes, which the append window of 8 MiB must fit. A window limits what its owner receives, so the peer
 /// listener sets it too.
@@ -31,11 +31,10 @@ pub const STREAM_WINDOW: u32 = 16 << 20;
 /// The HTTP/2 window of a connection between nodes.
 pub const CONNECTION_WINDOW: u32 = 2 * STREAM_WINDOW;
 
-/// What carries the calls to one peer address. Whatever it is, it connects when first used and again after a loss, and ends a call whose
-/// `grpc-timeout` has passed.
+/// The HTTP transport to one peer address. Every implementation must connect lazily, reconnect after a failure, and enforce `grpc-timeout`.
 pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
-/// How to reach a peer address. Real nodes use [`Connect::over`]; a simulation brings its own network.
+/// Creates the transport for a peer address. Real nodes use [`Connect::over`], and the simulation provides its own network.
 #[derive(Clone)]
 pub struct Connect(Arc<dyn Fn(&str) -> Wire + Send + Sync>);
 
@@ -46,13 +45,13 @@ impl std::fmt::Debug for Connect {
 }
 
 impl Connect {
-    /// By TCP; connects when first used, and again after a loss.
+    /// Uses plain TCP.
     #[must_use]
     pub fn tcp() -> Self {
         Self::over(connect_tcp)
     }
 
-    /// Over the streams that `dial` opens to an address. It must time out by itself.
+    /// Uses the streams that `dial` opens. `dial` must enforce its own timeout.
     pub fn over<S, F>(dial: impl Fn(String) -> F + Clone + Send + Sync + 'static) -> Self
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -61,7 +60,7 @@ impl Connect {
         Self::with_endpoint(endpoint, dial)
     }
 
-    /// The same for blobs.
+    /// Like [`Connect::over`], with HTTP/2 settings for large blob transfers.
     pub fn bulk_over<S, F>(dial: impl Fn(String) -> F + Clone + Send + Sync + 'static) -> Self
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -92,13 +91,13 @@ impl Connect {
         })
     }
 
-    /// The way to one address.
+    /// Creates a transport to `peer_address`.
     #[must_use]
     pub fn to(&self, peer_address: &str) -> Wire {
         (self.0)(peer_address)
     }
 
-    /// By anything that makes a wire of a peer address.
+    /// Uses `connect` to create each transport.
     pub fn new(connect: impl Fn(&str) -> Wire + Send + Sync + 'static) -> Self {
         Self(Arc::new(connect))
     }
@@ -123,7 +122,8 @@ fn endpoint(peer_address: &str) -> Result<Endpoint, tonic::transport::Error> {
         .initial_connection_window_size(CONNECTION_WINDOW))
 }
 
-/// A probe may wait after much data, and the windows bound the memory of a transfer.
+/// The endpoint for bulk transfers. A keepalive may queue after a lot of data, so its timeout is longer. The smaller window
+/// bounds a transfer's memory use.
 fn bulk_endpoint(peer_address: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(endpoint(peer_address)?
         .keep_alive_timeout(10 * PROBE_EVERY)
@@ -131,53 +131,54 @@ fn bulk_endpoint(peer_address: &str) -> Result<Endpoint, tonic::transport::Error
         .max_frame_size(1 << 20))
 }
 
-/// A wire on which every call fails with the reason: a wrong address is found out where it is used, as a dead one is.
+/// A transport on which every call fails with `why`. An invalid address thus fails on use, like an unreachable address.
 fn unusable(why: String) -> Wire {
     let refuse = move |_| ready(Err(Status::unavailable(why.clone())));
     BoxCloneSyncService::new(service_fn(refuse))
 }
 
-/// The purpose of a connection. Each has its own, so that bulk data never delays elections.
+/// The purpose of a connection. Each purpose has a separate connection, so that bulk data never delays elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChannelKind {
     /// Votes, heartbeats and read barriers.
     Urgent,
-    /// The log.
+    /// Log replication.
     Log,
     /// Snapshots.
     Snapshot,
-    /// What agents report, and what nodes ask each other.
+    /// Agents' reports, and unary calls between nodes.
     Calls,
-    /// Calls of users that are passed on: a connection carries only so many at once, and reports must not wait for them.
+    /// Forwarded API calls. A connection has a limit on concurrent calls, and agents' reports must not queue after API calls.
     Relay,
 }
 
-/// The connections of this node, made once for each peer and lane.
+/// This node's connections, one per peer address and [`ChannelKind`].
 pub(crate) struct Channels {
     connect: Connect,
     me: Greeting,
     stores: RecordedStores,
     open: Mutex<BTreeMap<(String, ChannelKind), Wire>>,
-    /// Where nodes said that they are. The membership follows, and a stream of the log does not look there again.
-    places: Mutex<BTreeMap<NodeId, String>>,
+    /// The addresses that peers have announced. They override the membership, which is updated later and is not re-read by a
+    /// running replication stream.
+    announced_addresses: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl Channels {
-    /// No connections yet. Every call on them will say who is speaking.
+    /// Creates an empty pool. Every call will carry this node's id and protocol versions.
     pub(crate) fn new(connect: Connect, me: Greeting, stores: RecordedStores) -> Self {
         Self {
             connect,
             me,
             stores,
             open: Mutex::default(),
-            places: Mutex::default(),
+            announced_addresses: Mutex::default(),
         }
     }
 
-    /// The connection for `channel_kind` to a node that is known to be at `peer_address`, unless it has said another since. Call it in the runtime that
-    /// is to carry the connection.
+    /// Returns the connection to `node`, at its announced address or otherwise at `peer_address`. Call this on the runtime that
+    /// should drive the connection.
     pub(crate) fn to(&self, node: NodeId, peer_address: &str, channel_kind: ChannelKind) -> Wire {
-        let address = self.place(node);
+        let address = self.announced_address(node);
         let address = address.unwrap_or_else(|| peer_address.to_owned());
         let mut open = self.open.lock();
         let wire = open.entry((address, channel_kind));
@@ -185,7 +186,7 @@ impl Channels {
             .clone()
     }
 
-    /// The same for calls that only the store on record for `node` may answer.
+    /// Like [`Self::to`], but the peer rejects the calls unless it has the store id that is recorded for it.
     pub(crate) fn to_recorded_store(
         &self,
         node: NodeId,
@@ -195,7 +196,7 @@ impl Channels {
         self.with_recorded_store(node, self.to(node, peer_address, channel_kind))
     }
 
-    /// Has every call on `wire` name the store on record for `node`.
+    /// Adds the recorded store id of `node` to every call on `wire`.
     pub(super) fn with_recorded_store(&self, node: NodeId, wire: Wire) -> Wire {
         let Some(value) = self.stores.header(node) else {
             return wire;
@@ -208,13 +209,15 @@ impl Channels {
         }))
     }
 
-    /// Where a node said that it is.
-    pub(crate) fn place(&self, node: NodeId) -> Option<String> {
-        self.places.lock().get(&node).cloned()
+    /// The address that `node` last announced.
+    pub(crate) fn announced_address(&self, node: NodeId) -> Option<String> {
+        self.announced_addresses.lock().get(&node).cloned()
     }
 
     /// Records a node's address. The node sends it to every member until each has it, so the newest one is known everywhere.
-    pub(crate) fn put_place(&self, node: NodeId, peer_address: &str) {
-        self.places.lock().insert(node, peer_address.to_owned());
+    pub(crate) fn set_address(&self, node: NodeId, peer_address: &str) {
+        self.announced_addresses
+            .lock()
+            .insert(node, peer_address.to_owned());
     }
 }

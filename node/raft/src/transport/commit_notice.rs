@@ -1,6 +1,8 @@
-//! A new commit index is piggybacked on the next entries if they follow soon. A separate notice costs both nodes a dozen wake-ups, just when the
-//! write's response is being sent: for one caller that writes in a loop, a third of all messages. It is not delayed for a node on which a read waits
-//! for it.
+//! Piggybacks a new commit index on the next entries, if they follow soon.
+//!
+//! A commit notice is an append without entries. It costs both nodes a dozen wake-ups just when the write's response is being
+//! sent. With one caller writing in a loop, notices would be a third of all messages. A notice is never delayed if a read on the
+//! follower is waiting for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,17 +17,19 @@ use tokio::time::sleep;
 
 use crate::types::{NodeId, Types};
 
-/// How long a notice waits for entries: a caller in the same network has written again by then, and no agent minds hearing of a task so much later.
+/// How long a notice waits for entries. A caller in the same network writes again within this time, and the delay does not matter
+/// to agents.
 const LINGER: Duration = Duration::from_millis(2);
 
 type Append = AppendEntriesRequest<Types>;
 
-/// The highest read index that this leader gave to each node: reads wait there until it knows so much to be committed. Clones are the same record.
+/// The highest read index that this leader has given each follower. Reads on the follower wait until it learns that this index is
+/// committed. Clones share the table.
 #[derive(Clone, Default)]
-pub(crate) struct Awaited(Arc<Mutex<BTreeMap<NodeId, watch::Sender<u64>>>>);
+pub(crate) struct AwaitedCommits(Arc<Mutex<BTreeMap<NodeId, watch::Sender<u64>>>>);
 
-impl Awaited {
-    /// Reads at `node` wait for `index`.
+impl AwaitedCommits {
+    /// Records that reads on `node` are waiting for `index`.
     pub(super) fn raise(&self, node: NodeId, index: u64) {
         if let Some(awaited) = self.0.lock().get(&node) {
             awaited.send_if_modified(|known| {
@@ -36,14 +40,15 @@ impl Awaited {
         }
     }
 
-    /// What reads at `node` wait for.
+    /// Watches the index that reads on `node` are waiting for.
     pub(super) fn at(&self, node: NodeId) -> watch::Receiver<u64> {
         self.0.lock().entry(node).or_default().subscribe()
     }
 }
 
-/// `appends`, without those notices that entries follow in time: these say all that a notice does, and one answer serves both.
-pub(super) fn with_what_follows<S>(
+/// Drops each commit notice that is followed by another append within [`LINGER`]. The later append carries the commit index, and
+/// one response covers both.
+pub(super) fn coalesce_notices<S>(
     appends: S,
     awaited: watch::Receiver<u64>,
 ) -> BoxStream<'static, Append>
@@ -53,7 +58,7 @@ where
     let outbox = Outbox {
         appends: appends.fuse(),
         awaited,
-        told: None,
+        sent_commit: None,
     };
     let appends = stream::unfold(outbox, |mut outbox| async move {
         Some((outbox.next().await?, outbox))
@@ -65,23 +70,23 @@ struct Outbox<S> {
     appends: Fuse<S>,
     awaited: watch::Receiver<u64>,
     /// The commit index that was sent last. None before the first append of a stream, which never waits: it may be a heartbeat, or a probe.
-    told: Option<u64>,
+    sent_commit: Option<u64>,
 }
 
 impl<S: Stream<Item = Append> + Unpin> Outbox<S> {
     async fn next(&mut self) -> Option<Append> {
         let mut append = self.appends.next().await?;
         if append.entries.is_empty()
-            && let Some(told) = self.told
+            && let Some(sent_commit) = self.sent_commit
         {
             tokio::select! {
                 biased;
                 next = self.appends.next() => append = next.unwrap_or(append),
-                _ = self.awaited.wait_for(|awaited| *awaited > told) => {}
+                _ = self.awaited.wait_for(|awaited| *awaited > sent_commit) => {}
                 () = sleep(LINGER) => {}
             }
         }
-        self.told = append.leader_commit.map(|id| id.index);
+        self.sent_commit = append.leader_commit.map(|id| id.index);
         Some(append)
     }
 }
@@ -101,7 +106,7 @@ mod tests {
     const AT_ONCE: Duration = Duration::ZERO;
     const SOON: Duration = Duration::from_millis(1);
 
-    /// Tells that all up to `committed` is, and has so many entries after that.
+    /// An append with the commit index `committed` and the given number of entries.
     fn append(committed: u64, entries: u64) -> Append {
         let id = |index| LogId::new_term_index(1, index);
         let entry = |index| Entry::new(id(index), Payload::Normal(Command(Bytes::new())));
@@ -113,7 +118,7 @@ mod tests {
         }
     }
 
-    /// The commit index and the number of entries of what is sent next, and how long that took on a clock that stands still unless all wait.
+    /// Returns the next append's commit index, its number of entries, and its delay on tokio's paused clock.
     async fn next(appends: &mut BoxStream<'static, Append>) -> (u64, usize, Duration) {
         let begun = Instant::now();
         let append = appends.next().await.unwrap();
@@ -122,9 +127,9 @@ mod tests {
     }
 
     /// A stream to node 2, which knows that entry 1 is committed.
-    async fn begun(awaited: &Awaited) -> (mpsc::Sender<Append>, BoxStream<'static, Append>) {
+    async fn begun(awaited: &AwaitedCommits) -> (mpsc::Sender<Append>, BoxStream<'static, Append>) {
         let (sender, receiver) = mpsc::channel(8);
-        let mut appends = with_what_follows(ReceiverStream::new(receiver), awaited.at(2));
+        let mut appends = coalesce_notices(ReceiverStream::new(receiver), awaited.at(2));
         sender.send(append(1, 0)).await.unwrap();
         assert_eq!(next(&mut appends).await, (1, 0, AT_ONCE), "a heartbeat");
         (sender, appends)
@@ -132,7 +137,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_notice_goes_with_entries_that_come_soon_and_else_by_itself() {
-        let awaited = Awaited::default();
+        let awaited = AwaitedCommits::default();
         let (sender, mut appends) = begun(&awaited).await;
         sender.send(append(2, 0)).await.unwrap();
         let (sent, ()) = tokio::join!(next(&mut appends), async {
@@ -147,7 +152,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_and_the_last_notice_are_neither_delayed_nor_lost() {
-        let awaited = Awaited::default();
+        let awaited = AwaitedCommits::default();
         let (sender, mut appends) = begun(&awaited).await;
         let all = [(1, 1), (2, 1), (3, 0)];
         for (committed, entries) in all {
@@ -163,7 +168,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_notice_that_a_read_waits_for_is_not_held_back() {
-        let awaited = Awaited::default();
+        let awaited = AwaitedCommits::default();
         let (sender, mut appends) = begun(&awaited).await;
         awaited.raise(2, 2);
         sender.send(append(2, 0)).await.unwrap();

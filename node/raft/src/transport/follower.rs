@@ -42,10 +42,12 @@ pub(super) fn replies(
     stream::once(replies).flatten().boxed()
 }
 
-/// openraft answers a heartbeat only after the fsync of all earlier entries, so a slow disk would cost the leader its lease. The leader needs to
-/// know only that this node still follows it. The vote on disk shows that, because no later one has been granted.
+/// Answers a heartbeat without waiting for the disk, if possible.
 ///
-/// A disk that stays slow gets no such help: a majority that cannot commit must not keep its leader.
+/// openraft answers only after the fsync of all earlier entries, so a slow disk would cost the leader its lease. The leader only
+/// needs to know that this node still follows it. The vote on disk proves that, because no later vote has been granted.
+///
+/// A persistently slow disk does not get this shortcut, because a majority that cannot commit must not keep its leader.
 async fn heartbeat(shared: &Shared, request: peer::AppendRequest) -> Reply {
     let request = take(request, shared).await?;
     let (vote, prev) = (request.vote, request.prev_log_id);
@@ -64,7 +66,7 @@ async fn heartbeat(shared: &Shared, request: peer::AppendRequest) -> Reply {
     reply(answer.unwrap_or(Err(Fatal::Stopped)))
 }
 
-/// Passes appends to Raft up to the first that cannot be taken. Its error follows the last reply.
+/// Passes appends to Raft until a request is invalid. That request's error is sent after the last reply.
 fn appends(
     shared: Arc<Shared>,
     incoming: BoxStream<'static, Result<peer::AppendRequest, Status>>,
@@ -102,7 +104,7 @@ fn requests(
     )
 }
 
-/// The leader's append request, if this node can follow it.
+/// Decodes and validates an append. Stops this node if the leader's log conflicts with committed entries.
 async fn take(
     request: peer::AppendRequest,
     shared: &Shared,

@@ -21,40 +21,41 @@ use crate::proposals::{ENTRY_BYTES, ENTRY_ITEMS, ProposeError, Proposed};
 /// Proposals that may wait for the next call. Further callers block.
 const WAITING: usize = 1024;
 /// The least time between two calls. An agent's report is not urgent, and under light load none has to wait.
-const APART: Duration = Duration::from_millis(10);
-/// The next call waits so long for the one before. That may be lost, or at a leader who is gone: then it is waited for beside the others.
-const HELD_UP: Duration = Duration::from_millis(500);
+const CALL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// How long a call waits for the previous call to finish. After that both run concurrently, because the previous call may be lost
+/// or its leader may be down.
+const PREVIOUS_CALL_WAIT: Duration = Duration::from_millis(500);
 
 type Answer = Result<Proposed, ProposeError>;
 
-/// A proposal before its hop.
+/// A proposal that is waiting to be forwarded.
 struct Waiting {
     items: Vec<Bytes>,
     deadline: Instant,
     answer: oneshot::Sender<Answer>,
 }
 
-/// The connection to the leader. Clones share it.
+/// The handle through which proposals are forwarded. Clones share one queue.
 #[derive(Clone)]
 pub(crate) struct ProposalForwarder {
     queue: mpsc::Sender<Waiting>,
 }
 
-/// Makes the way, and the work behind it, which runs until `stop`.
-pub(crate) fn hop(
+/// Returns the handle and the background task that serves it. The task runs until `stop` is cancelled.
+pub(crate) fn start(
     calls: Calls,
     leadership: watch::Receiver<Leadership>,
     stop: CancellationToken,
 ) -> (ProposalForwarder, impl Future<Output = ()>) {
     let (queue, waiting) = mpsc::channel(WAITING);
     (ProposalForwarder { queue }, async move {
-        let carrying = carry(calls, leadership, waiting);
+        let carrying = run(calls, leadership, waiting);
         stop.run_until_cancelled(carrying).await;
     })
 }
 
 impl ProposalForwarder {
-    /// Has the leader propose encoded `items`, in company with what others propose at the same time.
+    /// Forwards encoded `items` to the leader, batched with concurrent proposals.
     pub(crate) async fn take(&self, items: Vec<Bytes>, deadline: Instant) -> Answer {
         let (answer, answered) = oneshot::channel();
         let waiting = Waiting {
@@ -73,7 +74,7 @@ impl ProposalForwarder {
     }
 }
 
-async fn carry(
+async fn run(
     calls: Calls,
     leadership: watch::Receiver<Leadership>,
     mut queue: mpsc::Receiver<Waiting>,
@@ -86,14 +87,14 @@ async fn carry(
         };
         let Some(first) = first else { return };
         let group = Group::gather(first, &mut queue);
-        let next = Instant::now() + APART;
-        under_way.push(group.travel(&calls, leadership.clone()));
-        let _ = timeout(HELD_UP, under_way.next()).await;
+        let next = Instant::now() + CALL_INTERVAL_MIN;
+        under_way.push(group.forward(&calls, leadership.clone()));
+        let _ = timeout(PREVIOUS_CALL_WAIT, under_way.next()).await;
         sleep_until(next).await;
     }
 }
 
-/// What travels together, and who waits for which part of the answer.
+/// A batch of proposals, with each caller's item count and response channel.
 struct Group {
     items: Vec<Bytes>,
     /// The latest deadline of its callers.
@@ -102,7 +103,7 @@ struct Group {
 }
 
 impl Group {
-    /// `first`, and what waits behind it, until an entry is full. Nobody waits for what is given up already: it is left out.
+    /// Batches `first` with queued proposals until they fill an entry. Proposals whose callers have given up are dropped.
     fn gather(first: Waiting, queue: &mut mpsc::Receiver<Waiting>) -> Self {
         let mut group = Self {
             items: Vec::new(),
@@ -126,7 +127,7 @@ impl Group {
         group
     }
 
-    async fn travel(self, calls: &Calls, mut leadership: watch::Receiver<Leadership>) {
+    async fn forward(self, calls: &Calls, mut leadership: watch::Receiver<Leadership>) {
         let Self {
             items,
             deadline,
@@ -138,19 +139,19 @@ impl Group {
         let now = leadership.borrow_and_update().clone();
         let answer = match &now.leader {
             Some(leader) if !now.is_me => tokio::select! {
-                answer = pass_on(calls, leader, items, deadline) => answer,
+                answer = forward_to_leader(calls, leader, items, deadline) => answer,
                 // The leader has changed, and the old one may never answer.
                 () = other_leader(&mut leadership, &now) => Err(ProposeError::Timeout),
             },
-            // It moved while they waited.
+            // Leadership changed while the proposals were queued.
             Some(_) | None => Err(ProposeError::NotLeader { leader: None }),
         };
-        share_out(answer, waiting);
+        distribute(answer, waiting);
     }
 }
 
-/// Gives each caller its part of the response. One that has given up is skipped.
-fn share_out(answer: Answer, waiting: Vec<(usize, oneshot::Sender<Answer>)>) {
+/// Sends each caller its part of the response.
+fn distribute(answer: Answer, waiting: Vec<(usize, oneshot::Sender<Answer>)>) {
     match answer {
         Ok(Proposed { index, outcomes }) => {
             let mut outcomes = outcomes.into_iter();
@@ -160,7 +161,7 @@ fn share_out(answer: Answer, waiting: Vec<(usize, oneshot::Sender<Answer>)>) {
             }
         }
         Err(error) => {
-            // One of them asked for what the cluster does not know yet. Whose fault it was, each finds out by himself.
+            // Some proposal in the batch needs a newer state version. `Timeout` makes each caller retry alone, so that only that proposal fails.
             let is_of_one = matches!(error, ProposeError::TooEarly(_)) && waiting.len() > 1;
             let error = if is_of_one {
                 ProposeError::Timeout
@@ -174,8 +175,8 @@ fn share_out(answer: Answer, waiting: Vec<(usize, oneshot::Sender<Answer>)>) {
     }
 }
 
-/// Has `leader` propose encoded `items`, and nothing else with them.
-pub(crate) async fn pass_on(
+/// Forwards encoded `items` to `leader` in a call of their own.
+pub(crate) async fn forward_to_leader(
     calls: &Calls,
     leader: &Member,
     items: Vec<Bytes>,
@@ -209,7 +210,7 @@ pub(crate) async fn pass_on(
     }
 }
 
-/// A proposal's refusal as a status, for the way back to the node that forwarded it.
+/// Encodes a proposal's error as a gRPC status for the forwarding node.
 pub(crate) fn status_of(error: &ProposeError) -> Status {
     let code = match error {
         ProposeError::NotLeader { .. } => Code::FailedPrecondition,
@@ -222,7 +223,7 @@ pub(crate) fn status_of(error: &ProposeError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// Decodes it at the sender. Any error that does not state that nothing was proposed leaves the outcome unknown.
+/// Decodes the status from [`status_of`]. Unless the status proves that nothing was proposed, the outcome is unknown.
 fn error_of(status: &Status) -> ProposeError {
     match status.code() {
         Code::ResourceExhausted => ProposeError::Overloaded,

@@ -15,7 +15,7 @@ use tower::ServiceExt as _;
 use super::Wire;
 use crate::types::NodeId;
 
-/// Where a call says it.
+/// The header that carries the sender's id and protocol versions.
 const HEADER: &str = "quorate-wire";
 
 /// The oldest and the newest version of the peer protocol that a program supports.
@@ -24,9 +24,9 @@ const HEADER: &str = "quorate-wire";
 /// peers that support it. The previous version stays until no program in use needs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WireVersions {
-    /// The first.
+    /// The oldest supported version.
     pub oldest: u32,
-    /// The last.
+    /// The newest supported version.
     pub newest: u32,
 }
 
@@ -94,7 +94,7 @@ impl Greeting {
         ))
     }
 
-    /// Has every call on `wire` say this.
+    /// Adds this greeting to every call on `wire`.
     pub(super) fn on(self, wire: Wire) -> Wire {
         let value = HeaderValue::from_str(&self.to_string()).expect("digits and spaces");
         Wire::new(wire.map_request(move |mut request: http::Request<_>| {
@@ -104,7 +104,7 @@ impl Greeting {
     }
 }
 
-/// The check on the way in. Clones share what was said already.
+/// An interceptor that rejects calls from incompatible peers. Each rejected peer is logged once, across all clones.
 #[derive(Clone)]
 pub struct Handshake {
     me: Greeting,
@@ -112,7 +112,7 @@ pub struct Handshake {
 }
 
 impl Handshake {
-    /// For calls to `me`.
+    /// Creates the interceptor for the node `me`.
     pub(crate) fn of(me: Greeting) -> Self {
         Self {
             me,
@@ -131,7 +131,7 @@ impl Interceptor for Handshake {
             return Ok(request);
         };
         if self.refused.lock().insert(other) {
-            tracing::error!(%why, "another node is refused");
+            tracing::error!(%why, "rejected a node with an incompatible peer protocol");
         }
         Err(Status::failed_precondition(why))
     }

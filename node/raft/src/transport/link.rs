@@ -1,4 +1,4 @@
-//! openraft's way out: one link for each peer and purpose. Links hold no connection of their own; the channels are shared.
+//! Implements openraft's network traits. A link is the client for one peer and purpose. Links share the connections in [`Channels`].
 
 use std::future::ready;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use tonic::{Request, Status};
 
 use super::append::{self, Acknowledged};
 use super::channel::{ChannelKind, Channels, Wire};
-use super::commit_notice::{Awaited, with_what_follows};
+use super::commit_notice::{AwaitedCommits, coalesce_notices};
 use super::{Address, MESSAGE_BYTES, RpcError, rpc_error, snapshots};
 use crate::convert::{from_log_id, from_vote, to_log_id, to_vote};
 use crate::storage::disk::Disk;
 use crate::types::{Member, NodeId, SnapshotFile, Types, Vote};
 
-/// Pauses before a node that could not be reached is tried again. The last repeats: a node that comes back waits at most so long for the log.
+/// The pauses between attempts to reach a node. The last pause repeats, and bounds how long a returning node waits for entries.
 const BACKOFF: [Duration; 5] = [
     Duration::from_millis(20),
     Duration::from_millis(50),
@@ -35,7 +35,7 @@ const BACKOFF: [Duration; 5] = [
     Duration::from_millis(400),
 ];
 
-/// Makes links; given to openraft.
+/// The factory through which openraft creates links.
 #[derive(Clone)]
 pub(crate) struct Links {
     /// This node and its cluster.
@@ -43,8 +43,8 @@ pub(crate) struct Links {
     /// The connections to use.
     channels: Arc<Channels>,
     acknowledged: Acknowledged,
-    awaited: Awaited,
-    /// Where the snapshots are that it sends.
+    awaited: AwaitedCommits,
+    /// The disk from which outgoing snapshots are read.
     disk: Disk,
 }
 
@@ -56,12 +56,12 @@ impl Links {
             channels,
             disk,
             acknowledged: Acknowledged::default(),
-            awaited: Awaited::default(),
+            awaited: AwaitedCommits::default(),
         }
     }
 
-    /// Where links hear what reads at other nodes wait for.
-    pub(crate) fn awaited(&self) -> Awaited {
+    /// The read indexes that followers are waiting for, which the links watch.
+    pub(crate) fn awaited(&self) -> AwaitedCommits {
         self.awaited.clone()
     }
 
@@ -100,7 +100,7 @@ impl RaftNetworkFactory<Types> for Links {
     }
 }
 
-/// The way to one peer, for one purpose.
+/// The client for one peer and purpose.
 pub(crate) struct Link {
     from: NodeId,
     to: Address,
@@ -108,7 +108,7 @@ pub(crate) struct Link {
     channel_kind: ChannelKind,
     channels: Arc<Channels>,
     acknowledged: Acknowledged,
-    awaited: Awaited,
+    awaited: AwaitedCommits,
     disk: Disk,
 }
 
@@ -168,7 +168,7 @@ fn has_own_commit(request: &AppendEntriesRequest<Types>) -> bool {
     commit.is_none_or(|commit| commit.term <= request.vote.leader_id.term)
 }
 
-/// The vote that every answer about votes carries.
+/// Extracts a response's mandatory vote field.
 fn required(vote: Option<peer::Vote>) -> Result<Vote, RpcError> {
     vote.map(to_vote)
         .ok_or_else(|| rpc_error(&Status::internal("the answer lacks the vote")))
@@ -208,7 +208,7 @@ impl RaftNetworkV2<Types> for Link {
             self.from,
             self.to.clone(),
             self.acknowledged.clone(),
-            with_what_follows(input, self.awaited.at(self.to.node)),
+            coalesce_notices(input, self.awaited.at(self.to.node)),
         );
         async move { Ok(answers) }.boxed()
     }

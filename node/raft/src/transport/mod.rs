@@ -23,7 +23,7 @@ pub use arn_scope::{arn_scope_mismatch, put_arn_scope};
 pub(crate) use calls::Calls;
 pub use channel::{CONNECTION_WINDOW, Connect, STREAM_WINDOW, Wire, connect_tcp};
 pub(crate) use channel::{ChannelKind, Channels};
-pub(crate) use commit_notice::Awaited;
+pub(crate) use commit_notice::AwaitedCommits;
 pub(crate) use greeting::Greeting;
 pub use greeting::{Handshake, WireVersions};
 pub(crate) use link::Links;
@@ -33,12 +33,12 @@ pub(crate) use store_check::RecordedStores;
 
 use crate::types::{NodeId, Types};
 
-/// Bytes of entries in one append message. Bigger appends are cut, so that no message holds up what shares the connection for long.
+/// The maximum size of the entries in one append message. Larger appends are split, so that no message blocks the connection for long.
 const APPEND_BYTES: usize = 1 << 20;
 /// gRPC's message limit: an append may also hold one entry of the greatest size, and framing.
 pub(crate) const MESSAGE_BYTES: usize = 4 * APPEND_BYTES;
 
-/// The cluster and node a conversation is meant for, and whether that is us.
+/// The cluster id and node id that identify the sender or target of a call.
 #[derive(Clone, Debug)]
 pub(crate) struct Address {
     /// The cluster's id.
@@ -47,16 +47,17 @@ pub(crate) struct Address {
     pub(crate) node: NodeId,
 }
 
-/// How every refusal of [`Address::check`] begins.
+/// The prefix of every error message from [`Address::check`].
 const MEANT_FOR: &str = "meant for node";
 
-/// Whether a call was refused because a node of another cluster took it. Nodes whose programs do not understand each other refuse by the same code.
+/// Whether a call failed because it reached a node of another cluster. The message is checked because a protocol version mismatch
+/// has the same status code.
 pub(crate) fn is_of_another_cluster(refused: &Status) -> bool {
     refused.code() == Code::FailedPrecondition && refused.message().starts_with(MEANT_FOR)
 }
 
 impl Address {
-    /// Refuses what was meant for another cluster or node: an address can be taken over, an identity cannot.
+    /// Rejects a call that is meant for another cluster or node. That can happen when a network address is reused.
     fn check(&self, cluster: &str, node: NodeId) -> Result<(), Status> {
         if cluster == self.cluster && node == self.node {
             return Ok(());
@@ -73,7 +74,7 @@ impl Address {
 
 type RpcError = openraft::errors::RPCError<Types>;
 
-/// A failed call, for openraft: whether it should try at once or leave the node alone for a while.
+/// Converts a gRPC error for openraft, which backs off after `Unreachable` and retries at once after `Network`.
 fn rpc_error(status: &Status) -> RpcError {
     let text = format!("{:?}: {}", status.code(), status.message());
     match status.code() {

@@ -8,7 +8,7 @@ use crate::leadership::StopReason;
 use crate::storage::log_store::LogStore;
 use crate::types::{LogId, Types};
 
-/// Why this node can not follow the leader that sends `request`, if so.
+/// Returns a reason to stop if `request` conflicts with an entry that this node knows to be committed.
 pub(super) async fn overruled(
     log: &LogStore,
     request: &AppendEntriesRequest<Types>,
@@ -28,12 +28,12 @@ pub(super) async fn overruled(
     ours.filter(|ours| *ours != theirs).map(|_| {
         let (index, node) = (theirs.index, leader.voted_for);
         StopReason::Overruled(format!(
-            "node {node} leads with another entry {index} than this node knows to be committed"
+            "the leader, node {node}, has an entry {index} that differs from the committed entry on this node"
         ))
     })
 }
 
-/// The last entry that the leader names and that is committed here. Logs that agree in it agree in all before.
+/// The last log id in `request` whose index is committed here. Logs that match at this entry also match at all earlier entries.
 fn shared_end(request: &AppendEntriesRequest<Types>, committed: u64) -> Option<LogId> {
     let entries = request.entries.iter().map(|entry| entry.log_id);
     let named = request.prev_log_id.into_iter().chain(entries);

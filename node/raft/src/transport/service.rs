@@ -23,7 +23,7 @@ use crate::convert::{
 use crate::membership::Member;
 use crate::membership::admission::{self, Candidate};
 use crate::membership::watermarks::Watermarks;
-use crate::proposals::{ProposeError, Side};
+use crate::proposals::{Origin, ProposeError};
 use crate::read_index::{Requester, read_index};
 use crate::shared::Shared;
 use crate::types::{SnapshotFile, StoredMembership, Vote};
@@ -44,7 +44,7 @@ impl RaftService {
         Ok(request.into_inner())
     }
 
-    /// Refuses what is meant for others, and all of Raft until this node may vote.
+    /// Rejects a call if it is meant for another node, or if this node may not vote yet.
     fn check_raft(&self, cluster: &str, target: u64) -> Result<(), Status> {
         self.shared.address.check(cluster, target)?;
         self.shared.gate.check()
@@ -102,7 +102,7 @@ impl RaftRpc for RaftService {
         }) = pieces.message().await?
         else {
             return Err(Status::invalid_argument(
-                "a snapshot begins with its header",
+                "a snapshot transfer must begin with a header",
             ));
         };
         self.check_raft(&header.cluster_id, header.target)?;
@@ -122,7 +122,7 @@ impl RaftRpc for RaftService {
                 length,
             },
         };
-        // Not in this call's own time: a sender that hangs up must not take the file away from under the installation.
+        // Install in a separate task. Otherwise a sender that disconnects would cancel this call and delete the file during the installation.
         let shared = Arc::clone(&self.shared);
         let installing = self.shared.tasks.spawn(async move {
             let checked = shared
@@ -131,11 +131,11 @@ impl RaftRpc for RaftService {
                 .await
                 .map_err(|error| Status::data_loss(error.to_string()));
             checked?;
-            // One at a time: behind another's purge, openraft would start to apply entries that this snapshot replaces.
+            // Install one snapshot at a time. After another snapshot's purge, openraft would start to apply entries that this snapshot replaces.
             let _turn = shared.installing.lock().await;
             let installed = shared.raft.install_full_snapshot(vote, snapshot).await;
             drop(incoming);
-            // openraft acknowledges a snapshot that it does not need before the entries that it has instead are durable.
+            // If the log already covers the snapshot, openraft acknowledges it before those entries are durable. So flush them first.
             shared.log.flush().await?;
             installed.map_err(|fatal| Status::unavailable(fatal.to_string()))
         });
@@ -223,7 +223,7 @@ impl RaftRpc for RaftService {
     ) -> Result<Response<peer::ProposeReply>, Status> {
         let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
-        // What no node could read must not become an entry.
+        // Validate the items first, so that the log never gets an entry that no node can decode.
         let readable = request.items.iter().map(|bytes| Item::decode(bytes));
         let items = readable
             .collect::<Result<Vec<_>, _>>()
@@ -233,7 +233,7 @@ impl RaftRpc for RaftService {
             Instant::now() + Duration::from_millis(request.deadline_ms).min(LONGEST_PROPOSAL);
         let proposed = self
             .shared
-            .propose(Side::Cluster, request.items, needs, deadline);
+            .propose(Origin::Cluster, request.items, needs, deadline);
         let reply = match proposed.await {
             Ok(proposed) => peer::ProposeReply {
                 outcomes: proposed
@@ -262,29 +262,29 @@ impl RaftRpc for RaftService {
         self.check_raft(&request.cluster_id, request.target)?;
         let is_leader = self.shared.leadership.borrow().is_me;
         if is_leader {
-            let told = request.instances.iter().map(|note| {
+            let reports = request.instances.iter().map(|note| {
                 note.instance_id
                     .parse::<InstanceId>()
                     .map(|instance| (instance, Duration::from_millis(note.age_ms)))
             });
-            let told = told
+            let reports = reports
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
-            self.shared.contacts.take_in(told, Instant::now());
+            self.shared.heartbeats.record(reports, Instant::now());
         }
         Ok(Response::new(peer::HeardReply {
             not_leader: !is_leader,
         }))
     }
 
-    /// The one call that a node may make, and answer, before it has been admitted itself.
+    /// Answers a peer's admission check. This is the only call that a node may make or answer before it has been admitted.
     async fn admit(
         &self,
         request: Request<peer::AdmitRequest>,
     ) -> Result<Response<peer::AdmitReply>, Status> {
         let names_another_store = match store_check::check(&self.shared, request.metadata()) {
             Ok(()) => false,
-            // The answer tells the caller that it is the one out of date.
+            // Continue, so that the response tells the caller that its own disk is outdated.
             Err(store_check::Mismatch::OutdatedCaller(_)) => true,
             Err(mismatch) => return Err(mismatch.into()),
         };
@@ -333,7 +333,7 @@ impl RaftRpc for RaftService {
             .or_else(|| admission::objection(&state, witnessed.as_ref(), &candidate));
         if objection.is_none() {
             let channels = &shared.channels;
-            channels.put_place(candidate.node.0, &request.peer_address);
+            channels.set_address(candidate.node.0, &request.peer_address);
         }
         Ok(Response::new(peer::AdmitReply {
             admitted: objection.is_none(),
@@ -357,10 +357,10 @@ impl RaftRpc for RaftService {
         self.check_raft(&request.cluster_id, request.target)?;
         let promised = request
             .promised
-            .ok_or_else(|| Status::invalid_argument("nothing is promised"))?;
+            .ok_or_else(|| Status::invalid_argument("the request contains no watermarks"))?;
         self.shared
             .peer_watermarks
-            .take_in(NodeId(request.node), promised);
+            .record(NodeId(request.node), promised);
         Ok(Response::new(peer::WitnessReply {}))
     }
 
@@ -387,7 +387,7 @@ impl RaftRpc for RaftService {
     }
 }
 
-/// A forwarded proposal waits at most so long here, whatever it asks for: its sender gives up long before.
+/// The upper limit on a forwarded proposal's timeout. Senders give up much sooner.
 const LONGEST_PROPOSAL: Duration = Duration::from_secs(120);
 
 pub(super) fn required(vote: Option<peer::Vote>) -> Result<Vote, Status> {

@@ -19,14 +19,14 @@ use super::{Address, Wire};
 use crate::convert::{from_log_id, from_stored_membership, from_vote};
 use crate::files::{File, Open};
 use crate::storage::disk::Disk;
-use crate::storage::snapshot::{Arrival, Incoming, checksum};
+use crate::storage::snapshot::{Incoming, IncomingTransfer, checksum};
 use crate::types::{SnapshotFile, Types, Vote};
 
-/// One piece. Small against the connection's window, so that a slow receiver is felt.
+/// The size of one piece. It is much smaller than the HTTP/2 window, so that a slow receiver causes backpressure.
 const PIECE_BYTES: u64 = 512 << 10;
 /// Pieces read ahead of the connection.
 const PIECES_AHEAD: usize = 4;
-/// A receiver that takes no piece for this long is treated as gone; each piece renews it.
+/// The timeout for sending or receiving each piece.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends `snapshot` and waits until it is installed, at most `install` after its last piece went out.
@@ -95,7 +95,7 @@ async fn feed(
                     "the receiver stopped reading the snapshot",
                 ));
             }
-            // The call is over; it says itself why.
+            // The call has ended, and `send` returns its error.
             Ok(Err(_)) => return std::future::pending().await,
             Ok(Ok(())) => {}
         }
@@ -126,7 +126,7 @@ impl Outgoing {
         })
     }
 
-    /// Leaves out what the receiver has, if that is how this file begins. Gives how much.
+    /// Skips the bytes that the receiver already has, if their checksum matches this file. Returns the offset at which to resume.
     async fn skip(&mut self, held: peer::SnapshotHeldReply) -> io::Result<u64> {
         let peer::SnapshotHeldReply { bytes, crc } = held;
         if bytes == 0 || bytes > self.length {
@@ -164,11 +164,11 @@ impl Outgoing {
     }
 }
 
-/// Adds the pieces that follow the header of a snapshot of `length` bytes to what is here, until it is whole and on disk.
+/// Appends the incoming pieces to the partial file until it has `length` bytes, then fsyncs it.
 pub(super) async fn receive(
     pieces: &mut Streaming<peer::SnapshotChunk>,
     length: u64,
-    mut arriving: Arrival,
+    mut arriving: IncomingTransfer,
 ) -> Result<Incoming, Status> {
     while arriving.position() < length {
         let piece = timeout(PIECE_TIMEOUT, pieces.message())

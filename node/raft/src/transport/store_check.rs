@@ -88,10 +88,10 @@ impl<'a> Identity<'a> {
 pub(super) enum Mismatch {
     /// The call is for an earlier disk of this node, which stops.
     Replaced(String),
-    /// This node has fellow members on its present disk. The caller is left over from an earlier cluster with the same settings, and must not
-    /// take this one down.
+    /// The caller is left over from an earlier cluster with the same settings. This node's current cluster has other members, so
+    /// the caller must not stop it.
     OutdatedCaller(String),
-    /// The header is there and cannot be read.
+    /// The header is malformed.
     InvalidHeader,
 }
 

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! magic (8) | length and CRC of the header (4 + 4) | header
-//! the blocks and the footer of a snapshot file; in them the state as `core` writes it, and behind it its digest (32)
+//! blocks and footer, as in a snapshot file; the blocks contain the serialized state, then its digest (32)
 //! ```
-//! The digest comes last because it is known last: the state is written, sent and read in one pass, and never held as bytes. It equals the digest
-//! that nodes report for the same index.
+//! The digest comes last because the state is streamed in one pass and never buffered. It equals the digest that nodes report for
+//! the same index.
 
 use std::io::{self, Read, Write};
 
@@ -18,7 +18,7 @@ use super::About;
 use crate::storage::snapshot::{
     BlockReader, BlockWriter, read_array, read_header_bytes, write_checked,
 };
-use crate::storage::throttle::Pace;
+use crate::storage::throttle::Throttle;
 
 /// The first bytes of every backup: the file type, and the version of the container format.
 const MAGIC: [u8; 8] = *b"qrback01";
@@ -29,10 +29,10 @@ const DIGEST_BYTES: usize = 32;
 /// Why a file is not a backup that this program can use.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Something else.
+    /// The file is not a Quorate backup.
     #[error("it is not a backup of Quorate")]
     Other,
-    /// Checksums are wrong, or the end is not there.
+    /// A checksum is wrong, or the file is truncated.
     #[error("it is damaged, or was cut off; use another backup")]
     Damaged(#[source] io::Error),
     /// The file cannot be read.
@@ -40,18 +40,18 @@ pub enum BackupError {
     Unreadable(#[source] io::Error),
     /// A newer program wrote it.
     #[error(
-        "it was written by quorate {writer}, in a form that this version ({}) does not know; use that version or a newer one",
+        "it was written by quorate {writer}, in a format that this version ({}) cannot read; use that version or a newer one",
         env!("CARGO_PKG_VERSION")
     )]
     Newer {
         /// The version that wrote it.
         writer: String,
     },
-    /// The blocks are whole, and what is in them is no state.
+    /// The checksums are correct, but the content cannot be decoded as a state.
     #[error("the state in it cannot be read; use another backup")]
     State(#[source] SnapshotError),
-    /// The state in it is not the one that was saved.
-    #[error("its state has the digest {found}, and {said} was saved; use another backup")]
+    /// The state does not match the stored digest.
+    #[error("its state has the digest {found}, but {said} was expected; use another backup")]
     Changed {
         /// The digest stored in the file.
         said: Digest,
@@ -73,13 +73,13 @@ impl From<io::Error> for BackupError {
 pub(super) fn write(
     about: &About,
     state: &State,
-    pace: Pace,
+    throttle: Throttle,
     mut to: impl Write,
 ) -> io::Result<Digest> {
     to.write_all(&MAGIC)?;
     write_checked(&mut to, &about.encode_to_vec())?;
     let mut hashed = Hashed::new(BlockWriter::new(to));
-    snapshot::write(state, &mut pace.hold(&mut hashed))?;
+    snapshot::write(state, &mut throttle.hold(&mut hashed))?;
     let (digest, mut blocks) = hashed.end();
     blocks.write_all(&digest.0)?;
     blocks.finish()?.flush()?;
@@ -89,7 +89,7 @@ pub(super) fn write(
 /// Reads a whole backup: its header and its state.
 ///
 /// # Errors
-/// If it is not whole, not undamaged, or of a newer program.
+/// If the backup is truncated, is corrupt, or has a newer format.
 pub fn read(from: impl Read) -> Result<(About, State, Digest), BackupError> {
     let (about, blocks) = open(from)?;
     let mut hashed = Hashed::new(blocks);
@@ -106,10 +106,10 @@ pub fn read(from: impl Read) -> Result<(About, State, Digest), BackupError> {
     Ok((about, state, compared(said, found)?))
 }
 
-/// Checks a whole backup without making a state of it, in little memory however large it is.
+/// Verifies a backup without decoding its state, in constant memory.
 ///
 /// # Errors
-/// As [`read`]; only what does not parse goes unnoticed.
+/// The errors of [`read`], except that an undecodable state is not detected.
 pub fn check(from: impl Read) -> Result<(About, Digest), BackupError> {
     let (about, mut blocks) = open(from)?;
     let mut body = Body::default();
@@ -125,7 +125,7 @@ impl About {
     /// Reads only the header of a backup.
     ///
     /// # Errors
-    /// If the header is damaged, or of a newer program.
+    /// If the header is corrupt, or the backup has a newer format.
     pub fn read(from: impl Read) -> Result<Self, BackupError> {
         open(from).map(|(about, _)| about)
     }
@@ -140,7 +140,7 @@ fn open<R: Read>(mut from: R) -> Result<(About, BlockReader<R>), BackupError> {
     if magic[..KIND_BYTES] != MAGIC[..KIND_BYTES] {
         return Err(BackupError::Other);
     }
-    // Whatever comes behind it in later versions, the header is where it is.
+    // The header has the same position in all format versions, so it can be read before the version check.
     let about = About::decode(&*read_header_bytes(&mut from)?)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     if magic != MAGIC || about.state_format > snapshot::FORMAT {
@@ -159,7 +159,7 @@ fn compared(said: Digest, found: Digest) -> Result<Digest, BackupError> {
     }
 }
 
-/// Hashes all that passes.
+/// A reader or writer that hashes the bytes that pass through it.
 struct Hashed<T> {
     through: T,
     hash: Sha256,
@@ -260,7 +260,7 @@ mod tests {
 
     fn written(about: &About) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let digest = write(about, &state(), Pace::FULL, &mut bytes).unwrap();
+        let digest = write(about, &state(), Throttle::FULL, &mut bytes).unwrap();
         assert_eq!(digest, state().digest());
         bytes
     }

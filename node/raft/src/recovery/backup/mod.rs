@@ -13,17 +13,17 @@ use quorate_proto::peer;
 
 use crate::files::{Files, Open, Sequential};
 use crate::node::Consensus;
-use crate::storage::throttle::Pace;
+use crate::storage::throttle::Throttle;
 
 pub use file::{BackupError, check, read};
 
 /// A backup's header.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct About {
-    /// The cluster it is of.
+    /// The id of the cluster that was backed up.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// The last entry in it.
+    /// The index of the last entry that the backup includes.
     #[prost(uint64, tag = "2")]
     pub index: u64,
     /// The term in which it was made.
@@ -35,7 +35,7 @@ pub struct About {
     /// The version of the program that made it.
     #[prost(string, tag = "5")]
     pub version: String,
-    /// The number of the form that the state is in.
+    /// The version of the state's serialization format.
     #[prost(uint32, tag = "6")]
     pub state_format: u32,
     /// The node that made it.
@@ -52,16 +52,16 @@ pub struct About {
     pub settings: String,
 }
 
-/// The state of one moment, ready to be written. It shares the state's rows with the node, which goes on.
+/// A point-in-time state that is ready to be written. It shares its rows with the running node.
 #[derive(Clone, Debug)]
 pub struct Backup {
     about: About,
     state: Arc<State>,
-    pace: Pace,
+    throttle: Throttle,
 }
 
 impl Consensus {
-    /// The state as applied here, as a backup. Costs nothing before it is written; that is work to be done aside.
+    /// Captures this node's applied state. Capturing is cheap, but writing the backup must be done on a blocking thread.
     #[must_use]
     pub fn backup(&self) -> Backup {
         let (status, state) = (self.status(), self.state());
@@ -82,8 +82,12 @@ impl Consensus {
             key_file: state.key_file().unwrap_or_default().to_owned(),
             settings: self.shared.config.backup_settings.clone(),
         };
-        let pace = self.shared.config.threads.pace();
-        Backup { about, state, pace }
+        let throttle = self.shared.config.threads.throttle();
+        Backup {
+            about,
+            state,
+            throttle,
+        }
     }
 }
 
@@ -94,24 +98,24 @@ impl Backup {
         &self.state
     }
 
-    /// What it says of itself.
+    /// The backup's header.
     #[must_use]
     pub fn about(&self) -> &About {
         &self.about
     }
 
-    /// Writes it, in one pass and little memory; gives the digest of its state.
+    /// Streams the backup to `to`, and returns the digest of its state.
     ///
     /// # Errors
-    /// Those of `to`. The output is then incomplete, which [`check`] detects.
+    /// If writing to `to` fails. The output is then incomplete, which [`check`] detects.
     pub fn write(&self, to: impl Write) -> io::Result<Digest> {
-        file::write(&self.about, &self.state, self.pace, to)
+        file::write(&self.about, &self.state, self.throttle, to)
     }
 
-    /// Writes it into a new file and waits until that is on disk. Its name is the caller's business.
+    /// Writes the backup to a new file and fsyncs it. The caller must sync the directory.
     ///
     /// # Errors
-    /// As the disk says.
+    /// If the file cannot be created, written or synced.
     pub fn write_file(&self, files: &dyn Files, path: &Path) -> io::Result<Digest> {
         let mut file = Sequential::new(files.open(path, Open::Create)?);
         let digest = self.write(&mut file)?;

@@ -1,10 +1,9 @@
-//! One group commit: everything that waits when the writer comes round, folded into one atomic change. Its encoding is what both
-//! engines write.
+//! A group commit: all pending log changes, merged into one atomic batch. Both engines store encoded batches.
 
 use bytes::Bytes;
 use quorate_proto::peer;
 
-/// One slot of the log as an engine sees it: its position, and bytes it does not look into.
+/// A log entry as an engine sees it: a position and an opaque payload.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Record {
     /// The term in which the entry was proposed.
@@ -13,7 +12,7 @@ pub(crate) struct Record {
     /// The leader that proposed it, if the term alone does not identify it.
     #[prost(uint64, tag = "2")]
     pub(crate) leader: u64,
-    /// Its place in the log.
+    /// The log index.
     #[prost(uint64, tag = "3")]
     pub(crate) index: u64,
     /// The encoded entry.
@@ -32,7 +31,7 @@ impl Record {
     }
 }
 
-/// A named small value, written or (without a value) removed.
+/// Sets a catalogue key, or removes the key if `value` is `None`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct CatalogueChange {
     #[prost(string, tag = "1")]
@@ -66,22 +65,22 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Adds records behind all that came before.
+    /// Appends records at the end of the log.
     pub(crate) fn append(&mut self, records: impl IntoIterator<Item = Record>) {
         self.records.extend(records);
     }
 
-    /// Drops every record from `from` on, appended here or before.
+    /// Drops every record from index `from` on, in this batch and on disk.
     pub(crate) fn truncate(&mut self, from: u64) {
         let keep = self.records.partition_point(|record| record.index < from);
         self.records.truncate(keep);
-        // Records appended here that survive lie above whatever was dropped before them; below them nothing changes.
+        // If some of this batch's records survive, `from` is beyond the stored records, so no further truncation is needed on disk.
         if self.records.is_empty() {
             self.truncate_from = Some(self.truncate_from.map_or(from, |earlier| earlier.min(from)));
         }
     }
 
-    /// Drops every record up to `upto`, appended here or before.
+    /// Drops every record up to and including `upto`, in this batch and on disk.
     pub(crate) fn purge(&mut self, upto: peer::LogId) {
         let drop = self
             .records

@@ -1,11 +1,11 @@
-//! What both engines do with a directory as a whole: make everything in it durable, and weigh it.
+//! Helpers that both engines use to fsync a directory and to measure its size.
 
 use std::io;
 use std::path::Path;
 
 use crate::files::{Files, Open};
 
-/// Makes every file in a directory durable, and their names, and the directory's own name.
+/// Fsyncs every file in a directory, the directory itself, and its parent.
 pub(super) fn sync_files(files: &dyn Files, dir: &Path) -> io::Result<()> {
     for name in files.list(dir)? {
         let path = dir.join(name);
@@ -17,8 +17,8 @@ pub(super) fn sync_files(files: &dyn Files, dir: &Path) -> io::Result<()> {
     dir.parent().map_or(Ok(()), |parent| files.sync_dir(parent))
 }
 
-/// Bytes and number of the files directly in a directory; nothing if it does not exist.
-pub(super) fn weigh(files: &dyn Files, dir: &Path) -> io::Result<(u64, u64)> {
+/// Returns the total size and the number of the files directly in `dir`. Both are zero if `dir` does not exist.
+pub(super) fn usage(files: &dyn Files, dir: &Path) -> io::Result<(u64, u64)> {
     let names = match files.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((0, 0)),
         names => names?,

@@ -1,35 +1,35 @@
-//! A batch as it lies on disk, in a segment file or in sled: mark, length, CRC32C, then the encoded batch. The checksum covers where
-//! the frame lies too, so that bytes that merely look like a frame inside someone's data are not taken for one.
+//! The on-disk frame of a batch, in a segment file or in sled: magic bytes, length, CRC32C, then the encoded batch. The checksum
+//! also covers the frame's position, so that user data that looks like a frame is never mistaken for a frame.
 
 use bytes::Bytes;
 use prost::Message;
 
 use super::Batch;
 
-/// Begins every frame; the last character is the format.
+/// The magic bytes at the start of every frame. The last character is the format version.
 const MARK: &[u8; 4] = b"QLF1";
 const HEADER_BYTES: usize = 12;
 
-/// Which file, and how far into it. In sled, which slot.
+/// A frame's position: a segment file and an offset, or a slot in sled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Spot {
+pub(super) struct FramePosition {
     pub(super) segment: u64,
     pub(super) offset: u64,
 }
 
-/// What lies at a spot.
+/// The result of reading at a position.
 #[derive(Debug, PartialEq)]
 pub(super) enum Found {
-    /// A whole frame, and where the next one begins.
+    /// A valid frame, and the offset of the next frame.
     Frame { batch: Batch, next: u64 },
     /// The file ends here.
     End,
-    /// Something that is no frame, or not the one that was written.
+    /// The bytes are not a valid frame for this position.
     Broken,
 }
 
-/// The frame of a batch, for this spot only.
-pub(super) fn encode(batch: &Batch, spot: Spot) -> Vec<u8> {
+/// Encodes a batch as a frame that is valid only at `position`.
+pub(super) fn encode(batch: &Batch, position: FramePosition) -> Vec<u8> {
     let mut frame = Vec::with_capacity(HEADER_BYTES + batch.encoded_len());
     frame.extend_from_slice(MARK);
     frame.extend_from_slice(
@@ -39,62 +39,67 @@ pub(super) fn encode(batch: &Batch, spot: Spot) -> Vec<u8> {
     );
     frame.extend_from_slice(&[0; 4]);
     batch.encode(&mut frame).expect("a Vec grows");
-    let crc = checksum(spot, &frame[HEADER_BYTES..]);
+    let crc = checksum(position, &frame[HEADER_BYTES..]);
     frame[8..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
     frame
 }
 
-/// What lies at `spot` of a file whose whole content is `file`.
-pub(super) fn find(file: &Bytes, spot: Spot) -> Found {
-    let rest = file
-        .slice(usize::try_from(spot.offset).map_or(file.len(), |offset| offset.min(file.len()))..);
+/// Reads the frame at `position`. `file` is the whole content of the file.
+pub(super) fn find(file: &Bytes, position: FramePosition) -> Found {
+    let rest = file.slice(
+        usize::try_from(position.offset).map_or(file.len(), |offset| offset.min(file.len()))..,
+    );
     if rest.is_empty() {
         return Found::End;
     }
-    decode(&rest, spot).map_or(Found::Broken, |(batch, bytes)| Found::Frame {
+    decode(&rest, position).map_or(Found::Broken, |(batch, bytes)| Found::Frame {
         batch,
-        next: spot.offset + bytes,
+        next: position.offset + bytes,
     })
 }
 
-/// Decodes the frame that begins `bytes` and was written for `spot`, with its length; `None` if there is none.
-pub(super) fn decode(bytes: &Bytes, spot: Spot) -> Option<(Batch, u64)> {
+/// Decodes the frame at the start of `bytes`, and returns it with its length. Returns `None` unless it is valid for `position`.
+pub(super) fn decode(bytes: &Bytes, position: FramePosition) -> Option<(Batch, u64)> {
     let end = length(bytes).filter(|end| *end <= bytes.len())?;
     let body = bytes.slice(HEADER_BYTES..end);
-    if checksum(spot, &body).to_be_bytes() != bytes[8..HEADER_BYTES] {
+    if checksum(position, &body).to_be_bytes() != bytes[8..HEADER_BYTES] {
         return None;
     }
     Some((Batch::decode(body).ok()?, end as u64))
 }
 
-/// How long the frame is that begins `bytes`, all of which need not be there; `None` if there is none.
+/// Reads a frame's total length from its header. `bytes` need not contain the body. Returns `None` if there is no header.
 pub(super) fn length(bytes: &[u8]) -> Option<usize> {
     let (mark, rest) = bytes.get(..HEADER_BYTES)?.split_first_chunk::<4>()?;
     let body_bytes = u32::from_be_bytes(*rest.first_chunk::<4>()?);
     (mark == MARK).then_some(HEADER_BYTES + body_bytes as usize)
 }
 
-/// Whether any frame begins behind `spot`. Frames are written one after the other, each durable before the next: a broken
-/// frame with another behind it was not torn by a crash, it was damaged later.
-pub(super) fn any_behind(file: &Bytes, spot: Spot) -> bool {
-    let from = usize::try_from(spot.offset).map_or(file.len(), |offset| offset.saturating_add(1));
+/// Whether a valid frame starts after `position`. Each frame is durable before the next is written. So a broken frame that is
+/// followed by a valid frame is corruption, not a torn write.
+pub(super) fn any_after(file: &Bytes, position: FramePosition) -> bool {
+    let from =
+        usize::try_from(position.offset).map_or(file.len(), |offset| offset.saturating_add(1));
     marks(file, from).any(|at| {
         let offset = at as u64;
-        matches!(find(file, Spot { offset, ..spot }), Found::Frame { .. })
+        matches!(
+            find(file, FramePosition { offset, ..position }),
+            Found::Frame { .. }
+        )
     })
 }
 
-/// Where a frame may begin, from `from` on.
+/// The offsets of all magic bytes at or after `from`, where a frame may start.
 pub(super) fn marks(file: &[u8], from: usize) -> impl Iterator<Item = usize> {
     let rest = file.get(from..).unwrap_or_default();
     let windows = rest.windows(MARK.len()).enumerate();
     windows.filter_map(move |(at, window)| (window == MARK).then_some(from + at))
 }
 
-fn checksum(spot: Spot, body: &[u8]) -> u32 {
+fn checksum(position: FramePosition, body: &[u8]) -> u32 {
     let place = crc32c::crc32c_append(
-        crc32c::crc32c(&spot.segment.to_be_bytes()),
-        &spot.offset.to_be_bytes(),
+        crc32c::crc32c(&position.segment.to_be_bytes()),
+        &position.offset.to_be_bytes(),
     );
     crc32c::crc32c_append(place, body)
 }

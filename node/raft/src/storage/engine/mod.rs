@@ -1,6 +1,7 @@
-//! The interface between the log store and a disk: commit a batch so that it survives a power cut, and read records back. There are two engines:
-//! sled, under the rules that make it safe (`sled_log`), and plain segment files (`segments`). Engines are synchronous, know only terms and indexes
-//! of Raft, and are written by one thread.
+//! The storage engine interface, which commits batches durably and reads records back.
+//!
+//! There are two engines: sled (`sled_log`) and plain segment files (`segments`). Engines are synchronous and have a single
+//! writer thread. They know nothing about Raft except terms and indexes.
 
 mod batch;
 mod disk;
@@ -34,19 +35,19 @@ const RECORD_BYTES_MAX: usize = COMMAND_BYTES_MAX + 4096;
 
 /// Keeps the log, the vote and the small catalogue on disk. One thread calls `commit`; any thread may `read`.
 pub(crate) trait LogEngine: Send + Sync + 'static {
-    /// Writes the batch, all of it or nothing, and returns once it would survive a power cut.
+    /// Writes the batch atomically, and returns once it is durable.
     ///
     /// # Errors
-    /// Any error is final: what the disk holds is unknown, the engine must not be written again.
+    /// Every error is fatal: the disk's content is unknown, so the engine must not be written again.
     fn commit(&self, batch: &Batch) -> Result<(), EngineError>;
 
-    /// Records from `first` on, in order and without holes, up to `last` or until they exceed `bytes`; at least one.
+    /// Reads consecutive records from `first` to `last`, stopping early once their size reaches `bytes`. Returns at least one record.
     ///
     /// # Errors
     /// If a record in the range is absent or damaged.
     fn read(&self, first: u64, last: u64, bytes: usize) -> Result<Vec<Record>, EngineError>;
 
-    /// The first index from which on the records take at most `bytes` on disk; behind the last where even that one takes more.
+    /// The first index of the longest log suffix that fits in `bytes` on disk. If nothing fits, returns the index after the last record.
     fn within(&self, bytes: u64) -> u64;
 
     /// The engine's disk usage, for the metrics.
@@ -56,18 +57,18 @@ pub(crate) trait LogEngine: Send + Sync + 'static {
     fn footprint(&self) -> Result<Footprint, EngineError>;
 }
 
-/// What an engine found on its disk when it was opened.
+/// The log's metadata, as found when the engine was opened.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Head {
     /// The last vote written.
     pub(crate) vote: Option<peer::Vote>,
     /// The last commit position written; entries beyond it may be committed as well.
     pub(crate) committed: Option<peer::LogId>,
-    /// Everything up to here was given up in favour of a snapshot.
+    /// The last entry that was purged because a snapshot covers it.
     pub(crate) purged: Option<peer::LogId>,
-    /// Index of the first record that is there and not purged, if any is.
+    /// The index of the first unpurged record, if any.
     pub(crate) first: Option<u64>,
-    /// The last record that is there, if any is.
+    /// The id of the last record, if any.
     pub(crate) last: Option<peer::LogId>,
     /// Small named values, such as which snapshot is current.
     pub(crate) catalogue: BTreeMap<String, Bytes>,
@@ -84,7 +85,7 @@ impl Head {
         *self == Head::default()
     }
 
-    /// Sets where the records lie that an engine found, less those that were purged.
+    /// Sets the range of records that the engine found, excluding purged records.
     fn locate(&mut self, first: Option<u64>, last: Option<peer::LogId>) -> Result<(), EngineError> {
         let begin = self.purged.map_or(0, |purged| purged.index + 1);
         self.last = last.filter(|last| last.index >= begin);
@@ -98,7 +99,7 @@ impl Head {
         }
     }
 
-    /// Takes over all of the batch but its records, whose place only the engine knows.
+    /// Applies the batch's metadata. The engine tracks the records itself.
     fn absorb(&mut self, batch: &Batch) {
         self.vote = batch.vote.or(self.vote);
         self.committed = batch.committed.or(self.committed);
@@ -121,25 +122,25 @@ pub(crate) struct Footprint {
     pub(crate) blob_files: u64,
 }
 
-/// Why a disk did not do what it was asked. Never retried: see [`LogEngine::commit`].
+/// A storage engine failure. It is never retried: see [`LogEngine::commit`].
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// A file operation failed.
-    #[error("{doing} {}", path.display())]
+    #[error("cannot {doing} {}", path.display())]
     Io {
         /// The operation that failed.
         doing: &'static str,
-        /// To which file or directory.
+        /// The file or directory.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
     /// sled failed.
-    #[error("{doing} in sled")]
+    #[error("cannot {doing} in sled")]
     Sled {
         /// The operation that failed.
         doing: &'static str,
-        /// What sled said.
+        /// sled's error.
         source: sled::Error,
     },
     /// The disk does not hold what was written to it.
@@ -148,7 +149,7 @@ pub enum EngineError {
         /// The damage, and its place.
         what: String,
     },
-    /// A record was asked for that is not there.
+    /// A requested record does not exist.
     #[error("record {index} is not in the log")]
     Missing {
         /// Its index.
@@ -167,13 +168,13 @@ pub enum EngineError {
     Gap {
         /// Its index.
         index: u64,
-        /// The index that is due.
+        /// The expected index.
         next: u64,
     },
     /// The library under the engine panicked.
     #[error("the log engine panicked: {message}")]
     Panicked {
-        /// What it said.
+        /// The panic message.
         message: String,
     },
 }
@@ -213,10 +214,10 @@ impl EngineError {
 /// Which engine keeps a node's log. Chosen once for a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EngineKind {
-    /// sled 0.34, by the rules written in `sled_log`.
+    /// sled 0.34, with the precautions described in `sled_log`.
     #[default]
     Sled,
-    /// Append-only files of our own.
+    /// Quorate's own append-only segment files.
     Segments,
 }
 
@@ -229,8 +230,8 @@ impl EngineKind {
         }
     }
 
-    /// Opens the engine's log in `dir`, checks every byte of it, and says what it holds. A library that panics on damage
-    /// is an error here. sled keeps files of its own, not these.
+    /// Opens the log in `dir`, verifies all of it, and returns its metadata. A panic on corrupt data is returned as an error. The
+    /// sled engine ignores `files`.
     ///
     /// # Errors
     /// If the log cannot be read or is damaged.
@@ -270,7 +271,7 @@ impl FromStr for EngineKind {
     }
 }
 
-/// Runs `work`, turning a panic into an error. The engine must be given up afterwards.
+/// Runs `work`, turning a panic into an error. After a panic, the engine must not be used again.
 pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         Err(EngineError::Panicked {

@@ -1,5 +1,5 @@
-//! The sparse index of a log: which consecutive records lie together, and where. An engine keeps one in memory instead of an
-//! entry for every record.
+//! The in-memory sparse index of a log. It has one item per run instead of one per record. A run is a range of consecutive
+//! records that are stored together.
 
 use std::collections::VecDeque;
 
@@ -7,12 +7,12 @@ use parking_lot::RwLock;
 
 use super::{Batch, EngineError, RECORD_BYTES_MAX, Record};
 
-/// Consecutive records that lie in one place.
+/// Consecutive records that are stored together. `P` is the engine's type for a location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Run<P> {
     pub(super) first: u64,
     pub(super) last: u64,
-    /// What they take on disk. A run that is cut short goes on counting all of it, because its place does.
+    /// The size on disk. Truncating a run does not reduce this size, because the space is still occupied.
     pub(super) bytes: u64,
     pub(super) place: P,
 }
@@ -43,7 +43,8 @@ impl<P: Copy> Runs<P> {
         self.next_kept(batch).or(after_purge)
     }
 
-    /// As `next_after`, but `None` if the batch leaves no run: a batch that is read back may follow on records that are not there any more.
+    /// Like `next_after`, but returns `None` if the batch leaves no run. During replay, a batch may follow records that have
+    /// since been deleted.
     pub(super) fn next_kept(&self, batch: &Batch) -> Option<u64> {
         let next = self.next()?.min(batch.truncate_from.unwrap_or(u64::MAX));
         let begins_before = self.first().is_some_and(|run| run.first < next);
@@ -56,7 +57,7 @@ impl<P: Copy> Runs<P> {
         self.by_first.front().copied()
     }
 
-    /// The first index from which on the records take at most `bytes`, to the run.
+    /// The first index of the longest suffix of whole runs that fits in `bytes`.
     pub(super) fn within(&self, bytes: u64) -> u64 {
         let mut taken = 0;
         let newest = self.by_first.iter().rev();
@@ -68,7 +69,7 @@ impl<P: Copy> Runs<P> {
         begin.or_else(|| self.next()).unwrap_or_default()
     }
 
-    /// Adds a run behind all others.
+    /// Appends a run.
     pub(super) fn push(&mut self, run: Run<P>) {
         assert!(run.first <= run.last, "a run holds at least one record");
         assert!(
@@ -87,7 +88,7 @@ impl<P: Copy> Runs<P> {
             .filter(|run| run.first <= index)
     }
 
-    /// Does what a batch does to the log; its records lie at `place`, in so many `bytes`.
+    /// Applies a batch to the index. The batch's records occupy `bytes` at `place`.
     pub(super) fn apply(&mut self, batch: &Batch, place: P, bytes: u64) {
         if let Some(from) = batch.truncate_from {
             self.truncate_from(from);
@@ -114,7 +115,7 @@ impl<P: Copy> Runs<P> {
         }
     }
 
-    /// Forgets the runs that lie wholly at or below `upto`. One that reaches beyond stays whole.
+    /// Removes the runs that end at or before `upto`. A run that extends beyond `upto` is kept entirely.
     fn purge(&mut self, upto: u64) {
         let purged = self.by_first.partition_point(|run| run.last <= upto);
         self.by_first.drain(..purged);
@@ -160,7 +161,7 @@ pub(super) fn read_runs<P: Copy>(
     Ok(records)
 }
 
-/// Checks a batch's records: before anything of it is written, and when it is read back. The first must have the index `next`, if there is one.
+/// Validates a batch's records, both before writing and during replay. If `next` is given, the first record must have that index.
 ///
 /// # Errors
 /// If its records would leave a hole or one is too large.

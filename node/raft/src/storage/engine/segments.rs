@@ -1,5 +1,5 @@
-//! The log in append-only files of our own: every commit is one checked frame at the end of the newest segment, then one
-//! fdatasync. A new segment begins with all that is known but the records, so that older segments go once their records are
+//! A log engine that uses append-only segment files. Each commit appends one checksummed frame to the newest segment and calls
+//! fdatasync. A new segment starts with a copy of the log's metadata, so older segments can be deleted once their records are
 //! purged.
 
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_bugs::{Bug, is_seeded};
 
 use super::batch::CatalogueChange;
-use super::frame::{self, Found, Spot};
+use super::frame::{self, Found, FramePosition};
 use super::runs::{Runs, check_records, read_runs};
 use super::{Batch, EngineError, Footprint, Head, LogEngine, Record, disk};
 use crate::files::{File, Files, Open};
@@ -23,15 +23,15 @@ const SUFFIX: &str = "segment";
 pub(super) struct Segments {
     files: Arc<dyn Files>,
     dir: PathBuf,
-    runs: RwLock<Runs<Spot>>,
+    runs: RwLock<Runs<FramePosition>>,
     tail: Mutex<Tail>,
 }
 
-/// What only the writer needs.
+/// State that only the writer uses.
 struct Tail {
     file: Box<dyn File>,
     /// Where the next frame goes.
-    spot: Spot,
+    position: FramePosition,
     /// The oldest segment that is still there.
     oldest: u64,
     /// The metadata that a new segment starts with. Its record positions are not kept up to date.
@@ -53,12 +53,12 @@ impl Segments {
         } = Replay::run(&*files, dir)?;
         let tail = match end {
             // The newest segment has no complete frame: a crash interrupted its creation.
-            Some(Spot { segment, offset: 0 }) => {
+            Some(FramePosition { segment, offset: 0 }) => {
                 start_segment(&*files, dir, segment, oldest, head.clone())?
             }
-            Some(spot) => Tail {
-                file: cut_tail(&*files, dir, spot)?,
-                spot,
+            Some(position) => Tail {
+                file: cut_tail(&*files, dir, position)?,
+                position,
                 oldest,
                 head: head.clone(),
             },
@@ -87,7 +87,7 @@ impl Segments {
             .runs
             .read()
             .first()
-            .map_or(tail.spot.segment, |run| run.place.segment);
+            .map_or(tail.position.segment, |run| run.place.segment);
         while tail.oldest < needed {
             let path = segment_path(&self.dir, tail.oldest);
             self.files
@@ -102,19 +102,19 @@ impl Segments {
 impl LogEngine for Segments {
     fn commit(&self, batch: &Batch) -> Result<(), EngineError> {
         let mut tail = self.tail.lock();
-        if tail.spot.offset >= SEGMENT_BYTES {
+        if tail.position.offset >= SEGMENT_BYTES {
             *tail = start_segment(
                 &*self.files,
                 &self.dir,
-                tail.spot.segment + 1,
+                tail.position.segment + 1,
                 tail.oldest,
                 tail.head.clone(),
             )?;
         }
         check_records(self.runs.read().next_after(batch), batch)?;
-        let frame = frame::encode(batch, tail.spot);
+        let frame = frame::encode(batch, tail.position);
         tail.file
-            .write_all_at(&frame, tail.spot.offset)
+            .write_all_at(&frame, tail.position.offset)
             .map_err(EngineError::io("append to", &self.dir))?;
         if !is_seeded(Bug::AckBeforeFlush) {
             tail.file
@@ -123,8 +123,8 @@ impl LogEngine for Segments {
         }
         let bytes = frame.len() as u64;
         tail.head.absorb(batch);
-        self.runs.write().apply(batch, tail.spot, bytes);
-        tail.spot.offset += bytes;
+        self.runs.write().apply(batch, tail.position, bytes);
+        tail.position.offset += bytes;
         if batch.purged.is_some() {
             self.drop_purged(&mut tail)?;
         }
@@ -159,7 +159,7 @@ impl LogEngine for Segments {
 
     fn footprint(&self) -> Result<Footprint, EngineError> {
         let (bytes, _) =
-            disk::weigh(&*self.files, &self.dir).map_err(EngineError::io("measure", &self.dir))?;
+            disk::usage(&*self.files, &self.dir).map_err(EngineError::io("measure", &self.dir))?;
         Ok(Footprint {
             bytes,
             blob_files: 0,
@@ -167,19 +167,19 @@ impl LogEngine for Segments {
     }
 }
 
-/// Everything that the files say, in the order in which it was written.
+/// The metadata and index, rebuilt by replaying all segments in order.
 struct Replay {
     head: Head,
-    runs: Runs<Spot>,
+    runs: Runs<FramePosition>,
     oldest: u64,
-    /// Behind the last whole frame; `None` if there is no segment.
-    end: Option<Spot>,
+    /// The position after the last valid frame; `None` if there is no segment.
+    end: Option<FramePosition>,
 }
 
 impl Replay {
     fn run(files: &dyn Files, dir: &Path) -> Result<Replay, EngineError> {
         let all = list_segments(files, dir)?;
-        // A removed segment can come back by a power cut. Its successor is gone then, and nothing of it is missed.
+        // A power cut can bring back a deleted segment. Segments before a gap in the numbering are such leftovers, and are not needed.
         let kept = all
             .iter()
             .rev()
@@ -215,32 +215,32 @@ impl Replay {
     ) -> Result<(), EngineError> {
         let path = segment_path(dir, segment);
         let file = Bytes::from(files.read(&path).map_err(EngineError::io("read", &path))?);
-        let mut spot = Spot { segment, offset: 0 };
+        let mut position = FramePosition { segment, offset: 0 };
         loop {
-            match frame::find(&file, spot) {
+            match frame::find(&file, position) {
                 Found::Frame { batch, next } => {
                     check_records(self.runs.next_kept(&batch), &batch)?;
                     self.head.absorb(&batch);
-                    self.runs.apply(&batch, spot, next - spot.offset);
-                    spot.offset = next;
+                    self.runs.apply(&batch, position, next - position.offset);
+                    position.offset = next;
                 }
-                Found::Broken if !is_newest || frame::any_behind(&file, spot) => {
+                Found::Broken if !is_newest || frame::any_after(&file, position) => {
                     return Err(EngineError::damaged(format!(
                         "{} at byte {}",
                         path.display(),
-                        spot.offset
+                        position.offset
                     )));
                 }
                 // The end, or a frame that a crash tore before it was acknowledged.
                 Found::End | Found::Broken => break,
             }
         }
-        self.end = Some(spot);
+        self.end = Some(position);
         Ok(())
     }
 }
 
-/// Creates a segment whose first frame holds all that the older ones say besides records.
+/// Creates a segment whose first frame contains the log's current metadata.
 fn start_segment(
     files: &dyn Files,
     dir: &Path,
@@ -249,8 +249,8 @@ fn start_segment(
     head: Head,
 ) -> Result<Tail, EngineError> {
     let path = segment_path(dir, segment);
-    let spot = Spot { segment, offset: 0 };
-    let frame = frame::encode(&checkpoint(&head), spot);
+    let position = FramePosition { segment, offset: 0 };
+    let frame = frame::encode(&checkpoint(&head), position);
     let create = || {
         let file = files.open(&path, Open::Create)?;
         file.write_all_at(&frame, 0)?;
@@ -261,7 +261,7 @@ fn start_segment(
     let file = create().map_err(EngineError::io("create", &path))?;
     Ok(Tail {
         file,
-        spot: Spot {
+        position: FramePosition {
             segment,
             offset: frame.len() as u64,
         },
@@ -290,7 +290,11 @@ fn checkpoint(head: &Head) -> Batch {
 ///
 /// It is rewritten as it was read. An fsync that failed in an earlier process leaves the data in the page cache, where it can be read but no later
 /// fsync writes it: only data that is written again is sure to reach the disk. Older segments were closed after a successful fsync.
-fn cut_tail(files: &dyn Files, dir: &Path, end: Spot) -> Result<Box<dyn File>, EngineError> {
+fn cut_tail(
+    files: &dyn Files,
+    dir: &Path,
+    end: FramePosition,
+) -> Result<Box<dyn File>, EngineError> {
     let path = segment_path(dir, end.segment);
     let cut = || {
         let file = files.open(&path, Open::ReadWrite)?;

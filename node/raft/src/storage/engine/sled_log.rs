@@ -1,18 +1,18 @@
-//! The log in sled 0.34.7, by the rules that make it survive power cuts (measured, not assumed):
+//! A log engine that uses sled 0.34.7. Power-cut tests show that it needs these precautions to be durable:
 //!
-//! - 16 MiB segments and values of at most 192 KiB, so that no page ever becomes a "blob" file, which sled never syncs;
-//! - `flush` alone is not durable on Linux: after it we sync sled's file ourselves;
-//! - one tree, and one frame for each group commit, so that vote and entries cannot be reordered or torn apart;
-//! - the half-written snapshots a crash leaves are removed before opening, which sled itself forgets and then fails on.
+//! - Segments are 16 MiB and values are at most 192 KiB, so that no page becomes a "blob" file, which sled never syncs.
+//! - sled's `flush` is not durable on Linux, so the engine also fsyncs sled's file.
+//! - There is one tree, and one frame per group commit, so that votes and entries cannot be reordered or torn apart.
+//! - sled's half-written snapshots are removed before opening. sled leaves them after a crash and then fails on them.
 //!
-//! And by those that keep it cheap: sled has every write done by a pool of threads, all of which it wakes, so it gets many commits at once, and a file of our own
-//! keeps them until then (`journal`); and no value is written twice (`slots`).
+//! Two more measures keep it fast. Every write to sled wakes its whole thread pool, so commits first go to a separate file and
+//! reach sled in bulk (`journal`). The key layout prevents sled from rewriting values (`slots`).
 //!
-//! sled does not notice that it lost everything; the guard file does (`guard`).
+//! sled cannot detect that it has lost all of its data. The guard file detects that (`guard`).
 
 mod chunks;
 mod journal;
-mod notes;
+mod metadata;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -32,14 +32,15 @@ use super::runs::{Run, Runs, check_records, read_runs};
 use super::{Batch, EngineError, Footprint, Head, LogEngine, Record, disk};
 use crate::files::Fs;
 
-/// Above a quarter of this a page goes to a blob file; 16 MiB is the most sled takes.
+/// sled's segment size, set to its maximum. A page larger than a quarter of a segment becomes a blob file.
 const SEGMENT_BYTES: usize = 16 << 20;
-/// Recent entries are cached above the engine; sled's own cache serves old ones, and its cleaning of the file, which has no use for it.
+/// sled's cache is small because the log store caches recent entries. Only reads of old entries benefit from it; sled's file
+/// cleanup does not.
 const CACHE_BYTES: u64 = 4 << 20;
 /// sled reclaims segments mostly in its flusher thread; this is the interval that passed the power-cut runs.
 const FLUSH_EVERY_MS: u64 = 500;
-/// How often, and how far apart, a database is tried that this process has only just closed: ten seconds in all, which only a
-/// stalled machine needs.
+/// How often to try opening a database that this process has just closed. With `LOCK_PAUSE`, this allows ten seconds, which only
+/// a stalled machine needs.
 const LOCK_TRIES: u32 = 200;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -47,28 +48,28 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct SledLog {
     dir: PathBuf,
     db: sled::Db,
-    /// sled's one file, opened once more to be synced.
+    /// A second handle to sled's data file, used for fsync.
     file: File,
     runs: RwLock<Runs<Place>>,
-    /// By their first slots: frames that only the journal has.
+    /// Frames that are in the journal but not yet in sled, by first slot.
     ahead: RwLock<BTreeMap<u64, (Span, Bytes)>>,
     tail: Mutex<Tail>,
 }
 
-/// Where a run lies.
+/// Where a run of records is stored.
 #[derive(Clone, Copy, Debug)]
 enum Place {
     /// In a frame.
     Frame(Span),
-    /// In a chunk of so many pieces, from before there were frames.
+    /// In the older chunk format, with the number of pieces.
     Chunk(u16),
 }
 
-/// What only the writer needs.
+/// State that only the writer uses.
 struct Tail {
     slots: Slots,
     journal: Journal,
-    /// All that was said but where the records lie.
+    /// The log's metadata. Its record positions are not kept up to date.
     head: Head,
 }
 
@@ -84,7 +85,7 @@ impl SledLog {
         disk::sync_files(&Fs, dir).map_err(EngineError::io("sync", dir))?;
 
         let mut runs = chunks::scan(&db)?;
-        let (mut head, needed) = notes::read(&db)?;
+        let (mut head, needed) = metadata::read(&db)?;
         let mut take = |span, batch: &Batch, bytes| {
             check_records(runs.next_kept(batch), batch)?;
             head.absorb(batch);
@@ -92,13 +93,13 @@ impl SledLog {
             Ok(())
         };
         let mut slots = Slots::open(&db, needed, &mut take)?;
-        let key = match notes::journal_key(&db)? {
+        let key = match metadata::journal_key(&db)? {
             Some(key) => key,
             None if journal::is_used(dir)? => {
                 let what = format!("{} does not match the journal", path.display());
                 return Err(EngineError::damaged(what));
             }
-            None => notes::make_journal_key(&db)?,
+            None => metadata::make_journal_key(&db)?,
         };
         let journal = Journal::open(dir, key, slots.next(), |frame, batch| {
             let span = slots.take(frame.len());
@@ -129,7 +130,7 @@ impl SledLog {
         Ok((engine, head))
     }
 
-    /// The records of a run. It may have been cut short since it was written.
+    /// Loads the records of a run, excluding any that were truncated after the run was written.
     fn load(&self, run: Run<Place>) -> Result<Vec<Record>, EngineError> {
         let mut records = match run.place {
             Place::Frame(span) => self.load_frame(span)?.records,
@@ -147,8 +148,8 @@ impl SledLog {
         }
     }
 
-    /// Gives sled what only the journal has.
-    fn hand_over(&self, slots: &mut Slots) -> Result<(), EngineError> {
+    /// Copies the journal's pending frames into sled.
+    fn drain_journal(&self, slots: &mut Slots) -> Result<(), EngineError> {
         for (span, frame) in self.ahead.read().values() {
             slots.write(&self.db, *span, frame)?;
         }
@@ -156,7 +157,7 @@ impl SledLog {
         Ok(())
     }
 
-    /// Makes durable what sled was given.
+    /// Makes all writes to sled durable.
     fn sync(&self) -> Result<(), EngineError> {
         self.db.flush().map_err(in_sled("flush"))?;
         self.file
@@ -164,17 +165,18 @@ impl SledLog {
             .map_err(EngineError::io("sync", &self.dir))
     }
 
-    /// After a purge: notes from which frame on the log is needed, and all that those before it said besides records. A crash may come between any two steps.
-    fn give_up(&self, tail: &mut Tail) -> Result<(), EngineError> {
+    /// Frees space after a purge. Saves the metadata and the first slot that is still needed, then releases earlier frames. A
+    /// crash between any two steps is safe.
+    fn release_purged(&self, tail: &mut Tail) -> Result<(), EngineError> {
         let first = self.runs.read().first();
         let needed = match first.map(|run| (run.first, run.place)) {
-            // As long as there are chunks all frames are needed: they may say where chunks were cut.
+            // While chunks remain, all frames are needed, because they may record truncations of those chunks.
             Some((first, Place::Chunk(_))) => return chunks::remove_before(&self.db, first),
             Some((_, Place::Frame(span))) => span.first,
             None => tail.slots.next(),
         };
         chunks::remove_before(&self.db, u64::MAX)?;
-        notes::write(&self.db, &tail.head, needed)?;
+        metadata::write(&self.db, &tail.head, needed)?;
         tail.slots.release_before(needed);
         Ok(())
     }
@@ -195,9 +197,9 @@ impl LogEngine for SledLog {
         {
             return tail.journal.append(span.first, &frame);
         }
-        self.hand_over(&mut tail.slots)?;
+        self.drain_journal(&mut tail.slots)?;
         if batch.purged.is_some() {
-            self.give_up(tail)?;
+            self.release_purged(tail)?;
         }
         tail.slots.remove_some(&self.db)?;
         self.sync()?;
@@ -216,9 +218,9 @@ impl LogEngine for SledLog {
     fn footprint(&self) -> Result<Footprint, EngineError> {
         let blobs = self.dir.join("blobs");
         let (bytes, _) =
-            disk::weigh(&Fs, &self.dir).map_err(EngineError::io("measure", &self.dir))?;
+            disk::usage(&Fs, &self.dir).map_err(EngineError::io("measure", &self.dir))?;
         let (blob_bytes, blob_files) =
-            disk::weigh(&Fs, &blobs).map_err(EngineError::io("measure", &blobs))?;
+            disk::usage(&Fs, &blobs).map_err(EngineError::io("measure", &blobs))?;
         Ok(Footprint {
             bytes: bytes + blob_bytes,
             blob_files,
@@ -226,8 +228,8 @@ impl LogEngine for SledLog {
     }
 }
 
-/// Opens the database. The data directory's lock keeps other processes out, so a lock of sled's can only be an earlier handle of
-/// this process, which sled's own threads let go a little after it was dropped: that is worth waiting for.
+/// Opens the database, waiting for sled's lock. The data directory's lock excludes other processes, so only an earlier handle in
+/// this process can hold sled's lock. sled's threads release it shortly after that handle is dropped.
 #[expect(
     clippy::disallowed_methods,
     reason = "opening a store blocks its thread anyway, and is not simulated"
@@ -250,7 +252,7 @@ fn open_db(dir: &Path) -> Result<sled::Db, EngineError> {
     config.open().map_err(in_sled("open"))
 }
 
-/// Removes what a crash during sled's own start leaves behind; the next start would take it for damage.
+/// Removes the partial snapshots left by a crash while sled was starting. sled would treat them as corruption.
 fn remove_half_snapshots(dir: &Path) -> Result<(), EngineError> {
     let entries = fs::read_dir(dir).map_err(EngineError::io("list", dir))?;
     for entry in entries {

@@ -1,4 +1,4 @@
-//! Both engines against one model that is dumber than either, and the limits that keep sled safe.
+//! Tests both engines against a simple in-memory model, and checks the limits that keep sled safe.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -18,16 +18,16 @@ use crate::files::{Files, Fs};
 
 const ENGINES: [EngineKind; 2] = [EngineKind::Sled, EngineKind::Segments];
 
-/// One thing Raft may ask of the log.
+/// One operation on the log.
 #[derive(Clone, Debug)]
 enum Step {
     Append {
         records: u64,
         bytes: usize,
     },
-    /// Drops this many from the end.
+    /// Drops this many records from the end.
     Truncate(u64),
-    /// Purges this far from the first record; beyond the end as after a snapshot from the leader.
+    /// Purges up to this distance from the first record. That may be beyond the end, as after installing a snapshot.
     Purge(u64),
     Vote(u64),
     Committed,
@@ -157,7 +157,7 @@ impl Model {
 }
 
 fn record(term: u64, index: u64, bytes: usize) -> Record {
-    // No two bytes of a large record at the distance of a piece are alike, so that swapped pieces would show.
+    // Each piece of a large record gets different bytes, so that swapped pieces are detected.
     let data = (0..bytes)
         .map(|at| (at / 7 + at / 65_536) as u8 ^ index as u8)
         .collect::<Vec<u8>>();
@@ -180,7 +180,7 @@ fn open(kind: EngineKind, dir: &Path) -> (Box<dyn LogEngine>, Head) {
     kind.open(&files, dir).unwrap()
 }
 
-/// How many histories the property test tries: few enough for every run, and as many as `PROPTEST_CASES` asks for.
+/// The number of property test cases: `PROPTEST_CASES`, or a default that is small enough for every run.
 fn cases() -> u32 {
     std::env::var("PROPTEST_CASES").map_or(24, |cases| {
         cases.parse().expect("PROPTEST_CASES is a number")
@@ -261,7 +261,7 @@ fn a_run_that_is_cut_while_it_is_read_is_whole_up_to_the_cut() {
     );
 }
 
-/// The batch that gives up all records up to `index`.
+/// A batch that purges all records up to `index`.
 fn purge_up_to(index: u64) -> Batch {
     let mut batch = Batch::default();
     batch.purge(peer::LogId {
@@ -277,7 +277,7 @@ fn a_log_may_begin_with_a_batch_that_purged_less_and_went_on() {
     for kind in ENGINES {
         let dir = TempDir::new().unwrap();
         let (engine, _) = open(kind, dir.path());
-        // A whole segment, so that the next batch begins one.
+        // Fill a segment, so that the next batch starts a new segment.
         for index in 1..=16 {
             engine
                 .commit(&batch_of([record(1, index, RECORD_BYTES_MAX)]))
@@ -355,7 +355,7 @@ fn segments_are_removed_once_purged_and_a_torn_start_is_mended() {
     );
     drop(engine);
 
-    // A crash while the next segment was begun.
+    // Simulate a crash during the creation of the next segment.
     std::fs::write(dir.path().join(format!("{:016x}.segment", 5)), b"QLF1torn").unwrap();
     let (engine, head) = open(EngineKind::Segments, dir.path());
     assert_eq!(

@@ -9,31 +9,31 @@ use crate::storage::guard::Loss;
 /// A problem with the data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// It cannot be created or written.
-    #[error("the data directory {} cannot be used; {}", dir.display(), mend(source.kind()))]
+    /// The directory cannot be created or written.
+    #[error("the data directory {} cannot be used; {}", dir.display(), io_remedy(source.kind()))]
     Unusable {
         /// The data directory.
         dir: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
-    /// Another process has it open.
+    /// Another process has locked the directory.
     #[error("the data directory {} is in use by another process; each node needs a directory of its own", dir.display())]
     InUse {
         /// The data directory.
         dir: PathBuf,
     },
-    /// A newer version of Quorate has written it.
+    /// A newer version of Quorate has written the directory.
     #[error(
         "the data directory has format {found}, this version knows formats up to {known}; start a newer version"
     )]
     TooNew {
-        /// The format it has.
+        /// The directory's format version.
         found: u32,
         /// The newest format this build reads.
         known: u32,
     },
-    /// It belongs to another node, cluster or engine.
+    /// The directory belongs to another node, cluster or engine.
     #[error("the data directory {} belongs to {what} {found}, but the settings have {wanted}; correct them, or choose another directory", dir.display())]
     Foreign {
         /// The data directory.
@@ -45,7 +45,7 @@ pub enum StoreError {
         /// The value in the settings.
         wanted: String,
     },
-    /// There is a log, but the file that says what was promised is gone.
+    /// The log exists, but the guard file is missing.
     #[error(
         "the data directory {} holds a log but no guard file, so this node's votes and acknowledgements cannot be verified; {}",
         dir.display(), advice(dir)
@@ -54,21 +54,21 @@ pub enum StoreError {
         /// The data directory.
         dir: PathBuf,
     },
-    /// The file that says what was promised is unreadable.
+    /// The guard file is corrupt.
     #[error("the guard file {} is damaged; {}", path.display(), advice(path.parent().unwrap_or(path)))]
     GuardDamaged {
         /// The guard file.
         path: PathBuf,
     },
     /// The guard file could not be read or written.
-    #[error("the guard file {} cannot be read or written; {}", path.display(), mend(source.kind()))]
+    #[error("the guard file {} cannot be read or written; {}", path.display(), io_remedy(source.kind()))]
     Guard {
         /// The guard file.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
-    /// The disk holds less than this node has promised to its cluster.
+    /// The disk has lost data that this node acknowledged.
     #[error(
         "the Raft log is missing a vote or entries that this node acknowledged; {}",
         advice(dir)
@@ -80,7 +80,7 @@ pub enum StoreError {
         source: Loss,
     },
     /// The log cannot be read or is damaged.
-    #[error("the log in {} cannot be opened; {}", dir.display(), way_on(source, dir))]
+    #[error("the log in {} cannot be opened; {}", dir.display(), open_remedy(source, dir))]
     Unreadable {
         /// The data directory.
         dir: PathBuf,
@@ -88,13 +88,13 @@ pub enum StoreError {
         source: EngineError,
     },
     /// A write failed. The disk's content is unknown until the node is restarted.
-    #[error("a write to the log failed, so the node stops; {}", mend(source.kind()))]
+    #[error("a write to the log failed, so the node stops; {}", io_remedy(source.kind()))]
     Write {
         /// The engine's error.
         source: EngineError,
     },
     /// The thread that writes the log could not be started.
-    #[error("start the log's writer thread")]
+    #[error("cannot start the log's writer thread")]
     Thread {
         /// The I/O error.
         source: io::Error,
@@ -122,8 +122,8 @@ impl StoreError {
     }
 }
 
-/// What to do where the system did not do as asked. Nothing is lost by that: what was not written was not promised.
-pub(crate) fn mend(kind: io::ErrorKind) -> &'static str {
+/// The remedy for an I/O error. No acknowledged data is lost, because a failed write is never acknowledged.
+pub(crate) fn io_remedy(kind: io::ErrorKind) -> &'static str {
     use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     match kind {
         StorageFull | QuotaExceeded => {
@@ -132,22 +132,22 @@ pub(crate) fn mend(kind: io::ErrorKind) -> &'static str {
         PermissionDenied | ReadOnlyFilesystem => {
             "make it writable for the user that the node runs as, then start the node again"
         }
-        // After a failed sync the kernel may go on showing what never reached the disk.
+        // After a failed fsync, the page cache may keep serving data that never reached the disk.
         _ => {
             "check the kernel's log for errors of this disk, then reboot the machine; restarting the node is not enough"
         }
     }
 }
 
-/// What to do about a log that does not open: only one that is damaged makes a disk unfit.
-fn way_on(source: &EngineError, dir: &Path) -> String {
+/// The remedy for a log that cannot be opened. Only corruption requires replacing the node.
+fn open_remedy(source: &EngineError, dir: &Path) -> String {
     match source.kind() {
         io::ErrorKind::InvalidData => advice(dir),
-        kind => mend(kind).to_owned(),
+        kind => io_remedy(kind).to_owned(),
     }
 }
 
-/// The one safe way on: a node that may have forgotten a vote must never vote under its old id again.
+/// The remedy for lost data. A node that may have forgotten a vote must never vote under its old id again.
 fn advice(dir: &Path) -> String {
     format!(
         "move {} aside and let this machine join the cluster again with a NEW node id (`quorate node replace` at a healthy node prints how)",

@@ -1,23 +1,23 @@
-//! How slow a disk has been lately: the writes that took long, and the one that is under way.
+//! Detects a slow disk, from recent slow writes and the write in progress.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What happened longer ago does not count: one slow write is no slow disk, and a disk that has recovered is well.
+/// The period that is evaluated. It is long enough to ignore a single slow write, and short enough to notice a recovery.
 const WINDOW: Duration = Duration::from_secs(5);
-/// Quicker writes are not noted: no election is shorter, and only so many slower ones fit the window.
+/// Faster writes are not recorded, because no election timeout is shorter. This also bounds the number of records in the window.
 const WORTH_NOTING: Duration = Duration::from_millis(100);
 
-/// The writes of one disk, of which there is one at a time.
+/// The start and end times of a disk's recent slow writes. Only one write is in progress at a time.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct WriteLatency {
     slow: VecDeque<(Instant, Instant)>,
     underway: Option<Instant>,
 }
 
-impl Pace {
+impl WriteLatency {
     pub(super) fn begin(&mut self, now: Instant) {
         self.underway = Some(now);
     }
@@ -30,7 +30,7 @@ impl Pace {
         }
     }
 
-    /// Whether half of the last seconds were spent in writes that took longer than `timeout`.
+    /// Whether at least half of the window was spent in writes that took longer than `timeout_after`.
     pub(super) fn is_slow(&self, timeout_after: Duration, now: Instant) -> bool {
         let underway = self.underway.map(|begun| (begun, now));
         let writes = self.slow.iter().copied().chain(underway);
@@ -54,43 +54,46 @@ mod tests {
     }
 
     /// A disk on which each write takes `took`, for `span`, without a pause in between.
-    fn busy(took: Duration, span: Duration) -> (Pace, Instant) {
-        let (mut pace, begin) = (Pace::default(), Instant::now());
+    fn busy(took: Duration, span: Duration) -> (WriteLatency, Instant) {
+        let (mut latency, begin) = (WriteLatency::default(), Instant::now());
         let mut now = begin;
         while now < begin + span {
-            pace.begin(now);
+            latency.begin(now);
             now += took;
-            pace.end(now);
+            latency.end(now);
         }
-        (pace, now)
+        (latency, now)
     }
 
     #[test]
     fn a_disk_is_slow_when_it_has_been_for_a_while() {
-        let (pace, now) = busy(ms(700), ms(2_000));
-        assert!(!pace.is_slow(TIMEOUT, now), "not for long");
-        let (pace, now) = busy(ms(700), ms(60_000));
-        assert!(pace.is_slow(TIMEOUT, now));
-        assert!(!pace.is_slow(ms(700), now), "elections take as long");
-        assert!(pace.is_slow(TIMEOUT, now + ms(2_000)));
-        assert!(!pace.is_slow(TIMEOUT, now + ms(3_000)), "it has recovered");
-        assert!(pace.slow.len() <= 9, "{}", pace.slow.len());
+        let (latency, now) = busy(ms(700), ms(2_000));
+        assert!(!latency.is_slow(TIMEOUT, now), "not for long");
+        let (latency, now) = busy(ms(700), ms(60_000));
+        assert!(latency.is_slow(TIMEOUT, now));
+        assert!(!latency.is_slow(ms(700), now), "elections take as long");
+        assert!(latency.is_slow(TIMEOUT, now + ms(2_000)));
+        assert!(
+            !latency.is_slow(TIMEOUT, now + ms(3_000)),
+            "it has recovered"
+        );
+        assert!(latency.slow.len() <= 9, "{}", latency.slow.len());
     }
 
     #[test]
     fn a_disk_that_is_merely_busy_is_not_slow() {
-        let (pace, now) = busy(ms(20), ms(20_000));
-        assert!(pace.slow.is_empty() && !pace.is_slow(TIMEOUT, now));
-        let (pace, now) = busy(ms(500), ms(20_000));
-        assert!(!pace.is_slow(TIMEOUT, now));
+        let (latency, now) = busy(ms(20), ms(20_000));
+        assert!(latency.slow.is_empty() && !latency.is_slow(TIMEOUT, now));
+        let (latency, now) = busy(ms(500), ms(20_000));
+        assert!(!latency.is_slow(TIMEOUT, now));
     }
 
     #[test]
     fn a_write_that_does_not_end_counts_while_it_hangs() {
-        let (mut pace, now) = busy(ms(5), ms(1_000));
-        pace.begin(now);
-        assert!(!pace.is_slow(TIMEOUT, now + ms(2_000)));
-        assert!(pace.is_slow(TIMEOUT, now + ms(3_000)));
-        assert!(pace.is_slow(TIMEOUT, now + ms(300_000)));
+        let (mut latency, now) = busy(ms(5), ms(1_000));
+        latency.begin(now);
+        assert!(!latency.is_slow(TIMEOUT, now + ms(2_000)));
+        assert!(latency.is_slow(TIMEOUT, now + ms(3_000)));
+        assert!(latency.is_slow(TIMEOUT, now + ms(300_000)));
     }
 }

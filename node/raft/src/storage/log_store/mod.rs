@@ -1,5 +1,5 @@
-//! Raft's log on this node's disk. Appends are readable at once and durable once the writer has flushed them; what the disk
-//! must not lose is guarded (`guard`), and where it lies is the engine's affair (`engine`).
+//! Implements openraft's log storage. Appended entries are readable at once (`view`), and become durable when the `writer` has
+//! flushed them. An `engine` stores the data, and the `guard` file detects data loss.
 
 mod error;
 mod latency;
@@ -33,14 +33,14 @@ use crate::membership::Member;
 use crate::types::{Entry, LogId, NodeId, Types, Vote};
 
 pub use error::StoreError;
-pub(crate) use error::mend;
-use latency::Pace;
+pub(crate) use error::io_remedy;
+use latency::WriteLatency;
 pub use open::identity;
 pub(crate) use open::{LOG_DIR, StoreConfig, hold, lock, open};
 use view::{View, size_of_entry};
 use writer::{GROUP_BYTES, GROUP_ENTRIES, Op, Request, ToIo};
 
-/// The most that one read takes from the log, so that a peer message stays small and apply streams the log instead of loading it.
+/// The size limit of one read. It keeps peer messages small, and lets apply stream the log instead of loading all of it.
 const READ_BYTES: usize = 1 << 20;
 
 /// The owner of a data directory.
@@ -50,15 +50,15 @@ pub struct StoreIdentity {
     pub cluster_id: String,
     /// The node.
     pub node: NodeId,
-    /// Drawn when the directory was created; another one under the same node id means that the disk was lost.
+    /// A random id generated when the directory was created. A different store id for the same node id means that the disk was lost.
     pub store_id: String,
     /// Whether the node had taken part in its cluster when the store was opened.
     pub initialized: bool,
-    /// The members that let this node in; those who founded their cluster have none.
+    /// The members that admitted this node. Empty for a founder.
     pub hosts: Vec<Member>,
 }
 
-/// Raft's log, vote and snapshot catalogue. Clones are the same store.
+/// Stores Raft's log, the vote and the catalogue. Clones share the store.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
@@ -73,7 +73,7 @@ struct Shared {
     /// `None` once the store has stopped, so that the files are closed however many handles remain.
     engine: RwLock<Option<Arc<dyn LogEngine>>>,
     disk: Disk,
-    pace: Mutex<Pace>,
+    latency: Mutex<WriteLatency>,
 }
 
 impl Shared {
@@ -93,7 +93,7 @@ impl Shared {
 }
 
 impl LogStore {
-    /// Whose data this is.
+    /// The cluster and node that own this store.
     pub(crate) fn identity(&self) -> &StoreIdentity {
         &self.identity
     }
@@ -108,12 +108,12 @@ impl LogStore {
         self.shared.view.lock().kept
     }
 
-    /// Up to where entries were given up.
+    /// The last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.shared.view.lock().purged
     }
 
-    /// The first index from which on the log takes at most `bytes` on disk; 0 once the store has stopped.
+    /// The first index of the longest log suffix that fits in `bytes` on disk. Returns 0 once the store has stopped.
     pub(crate) fn within(&self, bytes: u64) -> u64 {
         let engine = self.shared.engine.read();
         engine.as_ref().map_or(0, |engine| engine.within(bytes))
@@ -122,25 +122,25 @@ impl LogStore {
     /// Whether writes have taken longer than `timeout` for a while.
     pub(crate) fn is_slow(&self, timeout_after: Duration) -> bool {
         self.shared
-            .pace
+            .latency
             .lock()
             .is_slow(timeout_after, Instant::now())
     }
 
-    /// Whether the log has this very entry on disk. Waits for the disk; not for an async task.
+    /// Whether the entry with this term and index is on disk. This blocks, so do not call it from an async task.
     pub(crate) fn holds(&self, id: LogId) -> bool {
         let read = self.shared.read_disk(id.index, id.index + 1, 1);
         read.is_ok_and(|entries| entries.first().is_some_and(|entry| entry.log_id == id))
     }
 
-    /// Up to where the log is known to be committed, and the term that this node has come to.
+    /// The last entry known to be committed, and this node's current term.
     pub(crate) fn settled(&self) -> (Option<LogId>, u64) {
         let view = self.shared.view.lock();
         let term = view.vote.map_or(0, |vote| vote.leader_id.term);
         (view.committed, term)
     }
 
-    /// Which entry the log has at `index`.
+    /// The id of the entry at `index`.
     pub(crate) async fn id_at(&self, index: u64) -> Option<LogId> {
         let found = self.entries(index, index + 1, 1).await.ok()?;
         found.first().map(|entry| entry.log_id)
@@ -156,7 +156,7 @@ impl LogStore {
         }
     }
 
-    /// Notes for good that this node has taken part in its cluster: from now on an empty log means a lost disk.
+    /// Durably records that this node has joined its cluster. From now on, an empty log means data loss.
     ///
     /// # Errors
     /// If the disk fails or the store has stopped.
@@ -172,12 +172,12 @@ impl LogStore {
         self.write(Op::Flush).await
     }
 
-    /// A named small value, as it was last written.
+    /// Reads a value from the catalogue, a small key-value map that is local to this node.
     pub(crate) fn catalogue_get(&self, name: &str) -> Option<Bytes> {
         self.shared.view.lock().catalogue.get(name).cloned()
     }
 
-    /// Writes (or, with `None`, removes) a named small value; durable when this returns.
+    /// Durably writes a catalogue value, or removes it if `value` is `None`.
     ///
     /// # Errors
     /// If the disk fails or the store has stopped.
@@ -195,7 +195,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// Makes everything durable that was asked for, closes the files and frees the data directory.
+    /// Makes all pending writes durable, closes the files and unlocks the data directory.
     ///
     /// # Errors
     /// If the disk fails or the store has already stopped.
@@ -236,7 +236,7 @@ impl LogStore {
             let disk = &self.shared.disk;
             let read = disk.spawn_blocking(move || shared.read_disk(first, end, bytes));
             let read = read.await?;
-            // A truncation or purge meanwhile may have taken away what was looked for, or changed what follows it.
+            // Retry if a concurrent truncation or purge may have changed the range.
             if self.shared.view.lock().cuts() == located.cuts {
                 let mut entries = read?;
                 entries.extend(located.cached);
@@ -310,7 +310,7 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(())
     }
 
-    /// Goes to disk with the next change. It never causes a write of its own: after a crash the leader tells it again.
+    /// The commit position is saved with the next write. It never triggers a write, because the leader sends it again after a crash.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut view = self.shared.view.lock();
         view.committed = committed;
@@ -342,7 +342,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, keep: Option<LogId>) -> io::Result<()> {
         let from = self.shared.view.lock().truncate_after(keep);
-        // openraft goes on as if the cut were durable, and may commit other entries at the same indexes.
+        // Wait for the fsync: openraft assumes that the truncation is durable, and may commit other entries at the same indexes.
         self.write(Op::Truncate { from, keep }).await
     }
 
@@ -384,8 +384,8 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-/// The vote to go on with: the newer of the two. The log's can be one behind after a crash, the guard's if the file was
-/// restored.
+/// Returns the newer of the two votes. The log's vote can be stale after a crash. The guard's vote can be stale if the guard file
+/// was restored.
 fn newer_vote(guard: Option<Vote>, log: Option<Vote>) -> Option<Vote> {
     let age = |vote: &Vote| (vote.leader_id.term, vote.committed);
     match (guard, log) {

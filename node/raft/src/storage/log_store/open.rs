@@ -1,5 +1,5 @@
-//! Opens a data directory: takes its lock, reads the owner and the acknowledged positions from the guard file, opens and checks the log, and refuses
-//! if the log holds less.
+//! Opens a data directory. This takes the lock, reads the guard file, and opens and verifies the log. Opening fails if the log
+//! lacks data that the guard file lists as acknowledged.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::storage::guard::{Guard, GuardRecord};
 use crate::threads::Threads;
 use crate::types::NodeId;
 
-/// Changes that may wait for the writer. Raft has few calls in flight; the bound holds it back if the disk stalls.
+/// The capacity of the writer's queue. Raft normally has few writes in flight; the limit provides backpressure if the disk stalls.
 const REQUESTS_WAITING: usize = 1024;
 const LOCK_FILE: &str = "lock";
 pub(crate) const LOG_DIR: &str = "log";
@@ -29,15 +29,15 @@ pub(crate) const LOG_DIR: &str = "log";
 /// The data directory to open, and its expected owner.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreConfig {
-    /// Where the directory is.
+    /// The file system and I/O threads.
     pub(crate) disk: Disk,
-    /// The data directory. The log lies in `log` below it, beside the guard and the lock.
+    /// The data directory. It contains the `log` subdirectory, the guard file and the lock file.
     pub(crate) dir: PathBuf,
     /// Which engine keeps the log.
     pub(crate) engine: EngineKind,
     /// The cluster that the node founds. Used only if the directory is not initialized.
     pub(crate) cluster_id: String,
-    /// The node; another one's directory is refused.
+    /// This node's id. A directory that belongs to another node is rejected.
     pub(crate) node: NodeId,
     /// A random name, used only if the directory is new.
     pub(crate) store_id: String,
@@ -59,10 +59,10 @@ pub(crate) fn open(config: &StoreConfig) -> Result<LogStore, StoreError> {
     serve(&config.disk, dir, lock, guard, engine.into(), head)
 }
 
-/// Takes the directory's lock and opens its guard; both are made in an empty directory.
+/// Locks the directory and opens its guard file, creating both if the directory is new.
 ///
 /// # Errors
-/// As [`open`], as far as it gets.
+/// If the directory is unusable or in use, or its guard file is missing or invalid.
 pub(crate) fn hold(config: &StoreConfig) -> Result<(Box<dyn Lock>, Guard), StoreError> {
     let (dir, files) = (&config.dir, &config.disk.files);
     files
@@ -84,7 +84,7 @@ pub(crate) fn lock(files: &dyn Files, dir: &Path) -> Result<Box<dyn Lock>, Store
     })
 }
 
-/// Checks what was found against what was promised, and starts the writer.
+/// Checks the log against the guard file, and starts the writer.
 pub(super) fn serve(
     disk: &Disk,
     dir: &Path,
@@ -97,10 +97,9 @@ pub(super) fn serve(
         dir: dir.to_owned(),
         source,
     })?;
-    let vote =
-        newer_vote(guard.promises().vote.map(to_vote), head.vote.map(to_vote)).map(from_vote);
-    if guard.promises().vote != vote {
-        guard.update(|promises| promises.vote = vote)?;
+    let vote = newer_vote(guard.record().vote.map(to_vote), head.vote.map(to_vote)).map(from_vote);
+    if guard.record().vote != vote {
+        guard.update(|record| record.vote = vote)?;
     }
     if head.vote != vote {
         let batch = Batch {
@@ -111,13 +110,13 @@ pub(super) fn serve(
         head.vote = vote;
     }
 
-    let identity = identity_of(guard.promises().clone());
+    let identity = identity_of(guard.record().clone());
     let view = Mutex::new(View::of(&head));
     let shared = Arc::new(Shared {
         view,
         engine: RwLock::new(Some(Arc::clone(&engine))),
         disk: disk.clone(),
-        pace: Mutex::default(),
+        latency: Mutex::default(),
     });
     let (requests, waiting) = mpsc::channel(REQUESTS_WAITING);
     let (failed, fatal) = watch::channel(None);
@@ -132,7 +131,7 @@ pub(super) fn serve(
         disk: disk.clone(),
         lock,
     };
-    set_to_work(writer, disk.threads)?;
+    spawn_writer(writer, disk.threads)?;
     Ok(LogStore {
         shared,
         requests,
@@ -142,9 +141,9 @@ pub(super) fn serve(
 }
 
 /// Starts the writer. It ends when the store is stopped or its last handle is gone; `stop` waits until the directory is free.
-fn set_to_work(writer: Writer, threads: Threads) -> Result<(), StoreError> {
+fn spawn_writer(writer: Writer, threads: Threads) -> Result<(), StoreError> {
     match threads {
-        // It waits for the disk at every turn, so it has a thread to itself.
+        // The writer blocks on every fsync, so it gets a dedicated thread.
         Threads::Own(_) => own_thread(writer).map_err(|source| StoreError::Thread { source }),
         Threads::Shared => {
             tokio::spawn(writer.run());
@@ -165,7 +164,7 @@ fn own_thread(writer: Writer) -> io::Result<()> {
 fn open_guard(config: &StoreConfig) -> Result<Guard, StoreError> {
     let (dir, files) = (&config.dir, &*config.disk.files);
     if let Some(guard) = Guard::open(files, dir)? {
-        let found = &guard.promises().engine;
+        let found = &guard.record().engine;
         if found != config.engine.name() {
             return Err(foreign(config, "log engine", found, &config.engine.name()));
         }
@@ -176,25 +175,25 @@ fn open_guard(config: &StoreConfig) -> Result<Guard, StoreError> {
         Err(error) => return Err(StoreError::unusable(dir)(error)),
         Ok(_) => return Err(StoreError::GuardMissing { dir: dir.clone() }),
     }
-    sync_way_to(files, dir).map_err(StoreError::unusable(dir))?;
-    let promises = GuardRecord {
+    sync_ancestors(files, dir).map_err(StoreError::unusable(dir))?;
+    let record = GuardRecord {
         cluster_id: config.cluster_id.clone(),
         node: config.node,
         store_id: config.store_id.clone(),
         engine: config.engine.name().to_owned(),
         ..GuardRecord::default()
     };
-    Guard::create(files, dir, promises)
+    Guard::create(files, dir, record)
 }
 
 /// Fsyncs every directory on the path to `dir`, since any of them may be new, whether created here or by the installer. A power cut that lost one
 /// would leave an empty disk, and so a node that has forgotten its votes.
-fn sync_way_to(files: &dyn Files, dir: &Path) -> io::Result<()> {
+fn sync_ancestors(files: &dyn Files, dir: &Path) -> io::Result<()> {
     for above in dir.ancestors().skip(1) {
         let is_here = above.as_os_str().is_empty();
         let synced = files.sync_dir(if is_here { Path::new(".") } else { above });
         match synced {
-            // Not ours to sync, so not ours to have made.
+            // A directory that this process cannot sync was not created by it either.
             Err(error) if is_foreign(&error) => break,
             synced => synced?,
         }
@@ -212,24 +211,24 @@ fn is_foreign(error: &io::Error) -> bool {
 
 /// Once a directory is initialized, it decides the node's id and cluster. Before that the settings do.
 fn settle_owner(config: &StoreConfig, guard: &mut Guard, head: &Head) -> Result<(), StoreError> {
-    let promises = guard.promises();
+    let record = guard.record();
     let (is_same_node, is_same_cluster) = (
-        promises.node == config.node,
-        promises.cluster_id == config.cluster_id,
+        record.node == config.node,
+        record.cluster_id == config.cluster_id,
     );
-    if promises.is_initialized() || !head.is_empty() {
+    if record.is_initialized() || !head.is_empty() {
         return if is_same_node {
             Ok(())
         } else {
-            Err(foreign(config, "node", &promises.node, &config.node))
+            Err(foreign(config, "node", &record.node, &config.node))
         };
     }
     if is_same_node && is_same_cluster {
         return Ok(());
     }
-    guard.update(|promises| {
-        promises.node = config.node;
-        promises.cluster_id.clone_from(&config.cluster_id);
+    guard.update(|record| {
+        record.node = config.node;
+        record.cluster_id.clone_from(&config.cluster_id);
     })
 }
 
@@ -250,20 +249,18 @@ fn foreign(
 /// The owner of `dir`, even while another process has it open; `None` if it is not initialized.
 ///
 /// # Errors
-/// If what the directory says cannot be read, or was written by a newer version.
+/// If the guard file cannot be read, or was written by a newer version.
 pub fn identity(files: &dyn Files, dir: &Path) -> Result<Option<StoreIdentity>, StoreError> {
-    let promises = Guard::peek(files, dir)?;
-    Ok(promises
-        .filter(GuardRecord::is_initialized)
-        .map(identity_of))
+    let record = Guard::peek(files, dir)?;
+    Ok(record.filter(GuardRecord::is_initialized).map(identity_of))
 }
 
-fn identity_of(promises: GuardRecord) -> StoreIdentity {
+fn identity_of(record: GuardRecord) -> StoreIdentity {
     StoreIdentity {
-        cluster_id: promises.cluster_id,
-        node: promises.node,
-        store_id: promises.store_id,
-        initialized: promises.initialized,
-        hosts: promises.hosts.into_iter().map(Member::from).collect(),
+        cluster_id: record.cluster_id,
+        node: record.node,
+        store_id: record.store_id,
+        initialized: record.initialized,
+        hosts: record.hosts.into_iter().map(Member::from).collect(),
     }
 }

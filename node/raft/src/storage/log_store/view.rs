@@ -9,17 +9,17 @@ use crate::convert::{to_log_id, to_vote};
 use crate::storage::engine::Head;
 use crate::types::{Entry, LogId, Payload, Vote};
 
-/// Followers that keep up read from here only; those farther behind than twice what may be on its way to them read the disk.
+/// The size of the entry cache, which is twice the replication window. Only followers that lag further cause disk reads.
 const CACHE_BYTES: usize = 16 << 20;
-/// What an entry costs besides its command.
+/// The estimated size of an entry without its command.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// What Raft has asked for, whether or not it is on disk yet.
+/// The log including all of Raft's changes, even those that are not yet durable.
 #[derive(Debug, Default)]
 pub(super) struct View {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
-    /// Whether `committed` has to go into the next batch. It never causes one: losing a little of it loses nothing.
+    /// Whether `committed` must be saved with the next batch. It never triggers a batch, because a stale commit position is harmless.
     pub(super) committed_is_new: bool,
     pub(super) purged: Option<LogId>,
     last: Option<LogId>,
@@ -34,7 +34,7 @@ pub(super) struct View {
     pub(super) catalogue: BTreeMap<String, Bytes>,
 }
 
-/// The youngest entries, without holes up to the end of the log.
+/// A cache of the newest entries, contiguous up to the end of the log.
 #[derive(Debug, Default)]
 struct Recent {
     entries: VecDeque<Cached>,
@@ -51,13 +51,13 @@ struct Cached {
     bytes: usize,
 }
 
-/// Where the entries of a range are to be had.
+/// A range of entries, split into a part on disk and a cached part.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Located {
     /// Indexes `first..next` to be read from the engine, which come before the rest.
     pub(super) on_disk: Option<(u64, u64)>,
     pub(super) cached: Vec<Entry>,
-    /// [`View::cuts`] when it was looked up.
+    /// The value of [`View::cuts`] at the time of the lookup.
     pub(super) cuts: u64,
 }
 
@@ -84,7 +84,7 @@ impl View {
         self.last
     }
 
-    /// The last entry that is on disk and known to be committed: no leader will ever have it cut off.
+    /// The last entry that is both durable and known to be committed. No leader will ever truncate it.
     pub(super) fn held(&self) -> Option<LogId> {
         let index = |id: Option<LogId>| id.map(|id| id.index);
         if index(self.committed) <= index(self.kept) {
@@ -174,7 +174,7 @@ impl View {
         self.first = self.first.min(self.next);
     }
 
-    /// Where the entries of `from..to` are that the log contains. Stops after about `bytes`, but not before one entry.
+    /// Finds the entries of `from..to` that the log contains. Stops after about `bytes`, but includes at least one entry.
     pub(super) fn locate(&self, from: u64, to: u64, bytes: usize) -> Located {
         let (from, to) = (from.max(self.first), to.min(self.next));
         if from >= to {
@@ -182,7 +182,7 @@ impl View {
         }
         let cached_from = self.next - self.recent.entries.len() as u64;
         let on_disk = (from < cached_from).then_some((from, to.min(cached_from)));
-        // A bounded read that begins on disk ends there; the next one finds the rest.
+        // A bounded read that starts on disk returns no cached entries. The next read returns them.
         if on_disk.is_some() && bytes != usize::MAX {
             return Located {
                 on_disk,

@@ -18,11 +18,12 @@ use crate::storage::engine::{Batch, EngineError, Footprint, LogEngine, Record, g
 use crate::storage::guard::Guard;
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// A flush carries at most this much, so that the first who waits does not wait for a stream of others.
+/// The maximum size of a group commit, so that its first write is not delayed by a stream of later writes.
 pub(super) const GROUP_BYTES: usize = 4 << 20;
-/// As `GROUP_BYTES`, for small entries.
+/// The maximum number of entries in a group commit.
 pub(super) const GROUP_ENTRIES: usize = 4096;
-/// Group commits between two syncs of how far the log has come. A lost tail shorter than this may go unnoticed after a power cut.
+/// The number of group commits between fsyncs of the guard's high-water mark. After a power cut, a lost tail shorter than this
+/// may go unnoticed.
 const HIGH_WATER_EVERY: u32 = 64;
 /// Group commits between two measurements of the disk space.
 const MEASURE_EVERY: u32 = 1024;
@@ -42,13 +43,13 @@ pub(super) enum Op {
     Stop,
 }
 
-/// A change and who waits for it.
+/// A change, with its completion callback.
 pub(super) struct Request {
     pub(super) op: Op,
     pub(super) waiter: Waiter,
 }
 
-/// Everything the writer owns; gone when it ends, and with it the directory's lock.
+/// The writer's state. Dropping it releases the directory's lock.
 pub(super) struct Writer {
     pub(super) engine: Arc<dyn LogEngine>,
     pub(super) guard: Guard,
@@ -90,11 +91,11 @@ impl Writer {
             }
             commits = commits.wrapping_add(1);
             let lowered = group.batch.truncate_from.is_some();
-            self.shared.pace.lock().begin(Instant::now());
+            self.shared.latency.lock().begin(Instant::now());
             let promised = self.record_vote(&mut group).await;
             let written = promised.and_then(|()| self.write(&mut group));
             self.disk.simulate_latency().await;
-            self.shared.pace.lock().end(Instant::now());
+            self.shared.latency.lock().end(Instant::now());
             let is_written = written.is_ok();
             self.answer(written, group);
             let is_fine = is_written
@@ -112,7 +113,7 @@ impl Writer {
         self.close(result, waiters);
     }
 
-    /// Waits for a change and takes what else is there, up to the limits of a group.
+    /// Waits for a change, then adds other queued changes up to the group's limits.
     async fn collect(&mut self, carried: &mut Option<Request>) -> Option<Group> {
         let first = match carried.take() {
             Some(carried) => carried,
@@ -136,14 +137,14 @@ impl Writer {
         Some(group)
     }
 
-    /// Writes a vote to the guard, and acknowledges it: a node that starts takes the newer of the guard's vote and the log's. So an election waits
-    /// for one fsync on each side, and the log's copy follows.
+    /// Writes a vote to the guard file and acknowledges it, before it is copied to the log. This is safe because a starting node
+    /// uses the newer of the two votes. An election therefore waits for only one fsync on each node.
     async fn record_vote(&mut self, group: &mut Group) -> Result<(), StoreError> {
         let Some(vote) = group.vote else {
             return Ok(());
         };
         self.guard
-            .update(|promises| promises.vote = Some(from_vote(vote)))?;
+            .update(|record| record.vote = Some(from_vote(vote)))?;
         self.disk.simulate_latency().await;
         for waiter in group.waiters.drain(..) {
             waiter.io_completed(Ok(()));
@@ -151,17 +152,17 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the group durable: the log, then what the guard knows of it.
+    /// Commits the group to the log, then updates the guard file.
     fn write(&mut self, group: &mut Group) -> Result<(), StoreError> {
         self.take_committed(group);
         let lowers = |from: u64| {
             self.guard
-                .promises()
+                .record()
                 .high_water
                 .is_some_and(|mark| mark.index >= from)
         };
         if group.batch.truncate_from.is_some_and(lowers) {
-            self.guard.update(|promises| promises.high_water = None)?;
+            self.guard.update(|record| record.high_water = None)?;
         }
         if group.batch != Batch::default() {
             let begun = Instant::now();
@@ -177,10 +178,10 @@ impl Writer {
         self.shared.view.lock().kept = group.last;
         if let Some(vote) = group.vote {
             self.guard
-                .note(|promises| promises.confirmed_vote = Some(from_vote(vote)))?;
+                .note(|record| record.confirmed_vote = Some(from_vote(vote)))?;
         }
         if group.initialized {
-            self.guard.update(|promises| promises.initialized = true)?;
+            self.guard.update(|record| record.initialized = true)?;
         }
         Ok(())
     }
@@ -215,13 +216,13 @@ impl Writer {
         }
     }
 
-    /// Notes how far the log has come; syncs the note every so many commits, and at once when a truncation has lowered it.
+    /// Updates the guard's high-water mark. The mark is fsynced every `HIGH_WATER_EVERY` commits, and at once after a truncation.
     fn after(&mut self, commits: u32, lowered: bool) -> Result<(), StoreError> {
         let last = self.last.map(from_log_id);
         if lowered || commits.is_multiple_of(HIGH_WATER_EVERY) {
             self.sync_high_water()?;
-        } else if self.guard.promises().high_water != last {
-            self.guard.note(|promises| promises.high_water = last)?;
+        } else if self.guard.record().high_water != last {
+            self.guard.note(|record| record.high_water = last)?;
         }
         if commits % MEASURE_EVERY == 1 {
             self.measure();
@@ -229,7 +230,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Shows what the log occupies. Not knowing it is no reason to stop.
+    /// Exports the log's disk usage as metrics. A failure is only logged.
     fn measure(&self) {
         match self.engine.footprint() {
             Ok(Footprint { bytes, blob_files }) => {
@@ -251,10 +252,10 @@ impl Writer {
 
     fn sync_high_water(&mut self) -> Result<(), StoreError> {
         let last = self.last.map(from_log_id);
-        if self.guard.promises().high_water == last && self.guard.is_synced() {
+        if self.guard.record().high_water == last && self.guard.is_synced() {
             return Ok(());
         }
-        self.guard.update(|promises| promises.high_water = last)
+        self.guard.update(|record| record.high_water = last)
     }
 
     /// Makes a failure known to the node, which has to stop.
@@ -375,7 +376,7 @@ fn record_of(entry: &Entry) -> Record {
     }
 }
 
-/// Errors that many wait for.
+/// Converts a shared error into an `io::Error` for each of several waiters.
 pub(super) trait ToIo {
     fn to_io(&self) -> std::io::Error;
 }

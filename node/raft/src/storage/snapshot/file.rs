@@ -5,8 +5,8 @@
 //! block length, block CRC (4 + 4) | block            as often as needed, blocks of up to 1 MiB
 //! 0 (4) | length of all blocks (8) | CRC of this footer (4)
 //! ```
-//! Numbers are little-endian, checksums CRC-32C. A block is handed on only after its checksum was right, and the footer ends the file exactly, so
-//! neither damage nor a cut goes unseen.
+//! Numbers are little-endian, and checksums are CRC-32C. A block is verified before it is used, and the file must end exactly at
+//! the footer. So both corruption and truncation are detected.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::Path;
@@ -20,33 +20,35 @@ use crate::convert::{
     ConvertError, from_log_id, from_stored_membership, to_log_id, to_stored_membership,
 };
 use crate::files::{Files, Open, Sequential};
-use crate::storage::throttle::Pace;
+use crate::storage::throttle::Throttle;
 use crate::types::LogId;
 
-/// The first bytes of every snapshot file; the last two are the version of the frame around the state.
+/// The first bytes of every snapshot file. The last two are the version of the container format.
 const MAGIC: [u8; 8] = *b"qrsnap01";
 /// A block is checked before it is used, so it has to fit in memory several times over.
 const BLOCK_BYTES: usize = 1 << 20;
-/// A header holds a membership: names and addresses of a few nodes.
+/// The maximum header size. A header contains only the ids and addresses of a few nodes.
 const HEADER_LIMIT: u32 = 1 << 20;
 
-/// A file that is not a whole, undamaged snapshot of ours.
+/// Why a file is not a valid snapshot.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
     /// The file could not be read, or a checksum is wrong.
-    #[error("read the file")]
+    #[error("cannot read the file")]
     Io(#[from] io::Error),
-    /// The header says something impossible.
-    #[error("read the header")]
+    /// The header contains an invalid membership.
+    #[error("the header is invalid")]
     Header(#[source] ConvertError),
-    /// The header is no message.
-    #[error("decode the header")]
+    /// The header is not valid protobuf.
+    #[error("cannot decode the header")]
     HeaderBytes(#[from] prost::DecodeError),
-    /// The state in it cannot be read: damaged, or of a newer program.
-    #[error("read the state")]
+    /// The state is corrupt, or was written by a newer program.
+    #[error("cannot read the state")]
     State(#[from] snapshot::SnapshotError),
-    /// It is whole, but not the one it should be.
-    #[error("it is of cluster {cluster} and ends with {last:?}")]
+    /// The file is intact, but has an unexpected cluster or log position.
+    #[error(
+        "this is not the expected snapshot: it belongs to cluster {cluster} and ends with {last:?}"
+    )]
     OtherSnapshot {
         /// The cluster it was written in.
         cluster: String,
@@ -60,24 +62,24 @@ pub(crate) enum FileError {
 pub(crate) struct Header {
     /// The cluster it belongs to.
     pub(crate) cluster: String,
-    /// The moment it shows.
-    pub(crate) moment: AppliedState,
+    /// The snapshot's log position and membership.
+    pub(crate) applied_state: AppliedState,
 }
 
-/// Writes a whole file and waits until it is on disk. Its directory entry is the caller's business.
+/// Writes a snapshot file and fsyncs it. The caller must sync the directory.
 pub(super) fn write(
     files: &dyn Files,
     path: &Path,
     header: &Header,
     state: &State,
-    pace: Pace,
+    throttle: Throttle,
 ) -> io::Result<()> {
     let file = Sequential::new(files.open(path, Open::Create)?);
     let mut out = BufWriter::new(file);
     out.write_all(&MAGIC)?;
     write_checked(&mut out, &encode_header(header))?;
     let mut blocks = BlockWriter::new(out);
-    snapshot::write(state, &mut pace.hold(&mut blocks))?;
+    snapshot::write(state, &mut throttle.hold(&mut blocks))?;
     let file = blocks
         .finish()?
         .into_inner()
@@ -85,7 +87,7 @@ pub(super) fn write(
     file.file().sync_data()
 }
 
-/// Reads and checks a whole file: its header, its state, its length.
+/// Reads and verifies a snapshot file. Returns its header, state and length.
 pub(super) fn read(files: &dyn Files, path: &Path) -> Result<(Header, State, u64), FileError> {
     let file = files.open(path, Open::Read)?;
     let length = file.len()?;
@@ -97,7 +99,7 @@ pub(super) fn read(files: &dyn Files, path: &Path) -> Result<(Header, State, u64
     Ok((header, state, length))
 }
 
-/// Checks a whole file without making a state of it: what came over the network is either all there, or not ours to install.
+/// Verifies a file's checksums without decoding the state. A received snapshot must pass this check before it is installed.
 pub(super) fn check(files: &dyn Files, path: &Path) -> Result<Header, FileError> {
     let file = Sequential::new(files.open(path, Open::Read)?);
     let mut input = BufReader::with_capacity(BLOCK_BYTES, file);
@@ -108,7 +110,7 @@ pub(super) fn check(files: &dyn Files, path: &Path) -> Result<Header, FileError>
     Ok(header)
 }
 
-/// Whether a file is not as it was written, by its own checksums.
+/// Whether the file is truncated or fails its checksums.
 pub(super) fn is_damaged(files: &dyn Files, path: &Path) -> bool {
     use io::ErrorKind::{InvalidData, UnexpectedEof};
     let checked = check(files, path);
@@ -118,8 +120,8 @@ pub(super) fn is_damaged(files: &dyn Files, path: &Path) -> bool {
 fn encode_header(header: &Header) -> Vec<u8> {
     peer::SnapshotHeader {
         vote: None,
-        last: header.moment.last.map(from_log_id),
-        membership: Some(from_stored_membership(&header.moment.membership)),
+        last: header.applied_state.last.map(from_log_id),
+        membership: Some(from_stored_membership(&header.applied_state.membership)),
         length: 0,
         cluster_id: header.cluster.clone(),
         target: 0,
@@ -137,7 +139,7 @@ fn read_header(input: &mut impl Read) -> Result<Header, FileError> {
         to_stored_membership(header.membership.unwrap_or_default()).map_err(FileError::Header)?;
     Ok(Header {
         cluster: header.cluster_id,
-        moment: AppliedState {
+        applied_state: AppliedState {
             last: header.last.map(to_log_id),
             membership,
         },
@@ -154,7 +156,7 @@ pub(crate) fn read_header_bytes(input: &mut impl Read) -> io::Result<Vec<u8>> {
     read_checked(input, length, crc, "its header is damaged")
 }
 
-/// Writes bytes behind their length and checksum.
+/// Writes the length and checksum of `bytes`, followed by `bytes`.
 pub(crate) fn write_checked(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     out.write_all(&length_of(bytes).to_le_bytes())?;
     out.write_all(&crc32c::crc32c(bytes).to_le_bytes())?;
@@ -197,7 +199,7 @@ fn footer(total: u64) -> [u8; 12] {
     footer
 }
 
-/// Cuts what is written into checked blocks.
+/// A writer that splits its input into checksummed blocks.
 pub(crate) struct BlockWriter<W: Write> {
     out: W,
     block: Vec<u8>,
@@ -205,7 +207,7 @@ pub(crate) struct BlockWriter<W: Write> {
 }
 
 impl<W: Write> BlockWriter<W> {
-    /// Nothing is written yet.
+    /// Wraps `out`, without writing anything yet.
     pub(crate) fn new(out: W) -> Self {
         Self {
             out,
@@ -224,7 +226,7 @@ impl<W: Write> BlockWriter<W> {
         Ok(())
     }
 
-    /// Writes what is left, and the footer.
+    /// Writes the last block and the footer.
     pub(crate) fn finish(mut self) -> io::Result<W> {
         self.end_block()?;
         self.out.write_all(&0_u32.to_le_bytes())?;
@@ -243,13 +245,13 @@ impl<W: Write> Write for BlockWriter<W> {
         Ok(taken)
     }
 
-    /// Blocks end when they are full or the file ends, not when a writer pauses.
+    /// Does nothing. A block is written only when it is full or the file ends.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// Hands on what checked blocks hold.
+/// A reader that verifies each block and yields its content.
 pub(crate) struct BlockReader<R: Read> {
     input: R,
     block: Vec<u8>,
@@ -259,7 +261,7 @@ pub(crate) struct BlockReader<R: Read> {
 }
 
 impl<R: Read> BlockReader<R> {
-    /// Blocks begin where `input` is.
+    /// `input` must be positioned at the first block.
     pub(crate) fn new(input: R) -> Self {
         Self {
             input,
@@ -287,7 +289,7 @@ impl<R: Read> BlockReader<R> {
         Ok(())
     }
 
-    /// The state ended: so must the file, with the footer of exactly what was read.
+    /// Checks that only the footer remains, and that it matches the bytes read.
     pub(crate) fn finish(mut self) -> io::Result<()> {
         if self.used < self.block.len() {
             return Err(damaged("it has data after the state"));

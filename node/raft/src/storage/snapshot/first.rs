@@ -1,4 +1,4 @@
-//! The first snapshot of a directory that no node has used yet: a cluster begins with it.
+//! Writes the initial snapshot of a restored or recovered cluster into a new directory.
 
 use std::path::Path;
 
@@ -6,9 +6,9 @@ use quorate_core::State;
 
 use super::{Header, SnapshotError, UNFINISHED, create, file, name};
 use crate::files::Files;
-use crate::storage::throttle::Pace;
+use crate::storage::throttle::Throttle;
 
-/// Writes `state` into `directory`, and gives what the disk gives back.
+/// Writes `state` as a snapshot in `directory`. Returns the state as read back from disk, so that the caller can verify it.
 pub(crate) fn write_first(
     files: &dyn Files,
     directory: &Path,
@@ -16,9 +16,9 @@ pub(crate) fn write_first(
     state: &State,
 ) -> Result<State, SnapshotError> {
     let draft = directory.join(format!("{UNFINISHED}first"));
-    let path = directory.join(name(header.moment.last));
+    let path = directory.join(name(header.applied_state.last));
     let written = create(files, directory)
-        .and_then(|()| file::write(files, &draft, header, state, Pace::FULL))
+        .and_then(|()| file::write(files, &draft, header, state, Throttle::FULL))
         .and_then(|()| files.rename(&draft, &path))
         .and_then(|()| files.sync_dir(directory));
     written.map_err(|source| SnapshotError::Io {

@@ -14,7 +14,7 @@ use quorate_proto::peer;
 use super::{LogId, Snapshots, UNFINISHED, name};
 use crate::files::{File, Files, Open};
 
-/// Names of what has arrived so far begin so.
+/// The file name prefix of a partially received snapshot.
 const PARTIAL: &str = "incoming-";
 /// Bytes that are read at a time for a checksum.
 const SUMMED_BYTES: usize = 1 << 20;
@@ -34,7 +34,7 @@ pub(crate) fn checksum(file: &dyn File, bytes: u64) -> io::Result<u32> {
 }
 
 impl Snapshots {
-    /// The partial file of the snapshot that ends with `last`.
+    /// The length and checksum of the partial file for the snapshot that ends with `last`.
     pub(crate) async fn held(&self, last: Option<LogId>) -> io::Result<peer::SnapshotHeldReply> {
         let (this, path) = (self.clone(), self.partial(last));
         let held = self.disk().spawn_blocking(move || {
@@ -53,12 +53,16 @@ impl Snapshots {
 
     /// Receives the snapshot that ends with `last`, after the first `offset` bytes, which are already here. This cancels an earlier transfer, whose
     /// sender has given up or no longer leads.
-    pub(crate) async fn take(&self, last: Option<LogId>, offset: u64) -> io::Result<Arrival> {
+    pub(crate) async fn take(
+        &self,
+        last: Option<LogId>,
+        offset: u64,
+    ) -> io::Result<IncomingTransfer> {
         let (this, path) = (self.clone(), self.partial(last));
         let begun = self.disk().spawn_blocking(move || {
             let mut turn = this.shared.turn.lock();
             *turn += 1;
-            // No leader sends another again once it sends this one.
+            // Transfers of other snapshots will not be resumed, so delete their partial files.
             this.forget_partials(|held| held == name(last))?;
             let how = if offset == 0 {
                 Open::Create
@@ -74,7 +78,7 @@ impl Snapshots {
             Ok((*turn, path, file))
         });
         let (turn, path, file) = begun.await?.map_err(with_advice)?;
-        Ok(Arrival {
+        Ok(IncomingTransfer {
             snapshots: self.clone(),
             file: file.into(),
             path,
@@ -88,7 +92,7 @@ impl Snapshots {
         directory.join(format!("{UNFINISHED}{PARTIAL}{}", name(last)))
     }
 
-    /// Removes what has arrived of snapshots whose names are not `wanted`.
+    /// Deletes the partial files of all snapshots whose names `wanted` rejects.
     pub(super) fn forget_partials(&self, wanted: impl Fn(&str) -> bool) -> io::Result<()> {
         let directory = &self.shared.directory;
         for file in self.files().list(directory)? {
@@ -100,13 +104,13 @@ impl Snapshots {
     }
 }
 
-/// The name of the snapshot of which a file holds what has arrived, if it does.
+/// If `file` is a partial file, returns the name of its snapshot.
 pub(super) fn arrived_of(file: &str) -> Option<&str> {
     file.strip_prefix(UNFINISHED)?.strip_prefix(PARTIAL)
 }
 
-/// A snapshot that is being taken in.
-pub(crate) struct Arrival {
+/// An incoming snapshot transfer in progress.
+pub(crate) struct IncomingTransfer {
     snapshots: Snapshots,
     file: Arc<dyn File>,
     path: PathBuf,
@@ -114,19 +118,19 @@ pub(crate) struct Arrival {
     position: u64,
 }
 
-impl Arrival {
-    /// How much of it is here.
+impl IncomingTransfer {
+    /// The number of bytes received so far.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Adds what comes next.
+    /// Appends received data to the partial file.
     pub(crate) async fn add(&mut self, data: Bytes) -> io::Result<()> {
         let (file, at, turn) = (Arc::clone(&self.file), self.position, self.turn);
         self.position += data.len() as u64;
         let snapshots = self.snapshots.clone();
         let added = self.snapshots.disk().spawn_blocking(move || {
-            // Held while it is written, so that nothing of this transfer gets into the next.
+            // Hold the lock while writing, so that this transfer cannot write into a newer transfer's file.
             let newest = snapshots.shared.turn.lock();
             is_its_turn(turn, *newest)?;
             file.write_all_at(&data, at)
@@ -134,7 +138,7 @@ impl Arrival {
         added.await?.map_err(with_advice)
     }
 
-    /// All of it is here: it gets a name that no other transfer will touch.
+    /// Fsyncs the complete file, and renames it so that no other transfer touches it.
     pub(crate) async fn finish(self) -> io::Result<Incoming> {
         let disk = self.snapshots.disk().clone();
         let finished = disk.spawn_blocking(move || {
@@ -176,13 +180,13 @@ fn is_its_turn(turn: u64, newest: u64) -> io::Result<()> {
 #[derive(Debug)]
 pub(crate) struct Incoming {
     files: Arc<dyn Files>,
-    /// Where it lies.
+    /// The file's path.
     pub(crate) path: PathBuf,
 }
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        // Once installed it has another name, and there is nothing left to remove.
+        // Installing renames the file, so it may no longer exist here.
         let _ = self.files.remove_file(&self.path);
     }
 }

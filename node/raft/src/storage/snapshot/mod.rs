@@ -1,8 +1,8 @@
 //! Snapshots: the whole state in one checksummed file, so that the log before it can be compacted and a lagging node can catch up.
 //!
-//! A snapshot gets its name, which includes its position, by a rename after its bytes are fsynced. Each file has its own header and checksums. The
-//! catalogue, stored beside the log, then records how far snapshots reach: a directory that holds less has lost data that the log no longer has. The
-//! newest two are kept. If the newest is damaged, a start falls back to the other, provided that the log still reaches back to it.
+//! A snapshot is fsynced and then renamed to a name that includes its log position. The catalogue, which is stored with the log,
+//! then records that position, so that a missing snapshot is detected. The newest two snapshots are kept. If the newest is
+//! damaged, startup falls back to the older snapshot, provided that the log still reaches back to it.
 
 mod file;
 mod first;
@@ -31,13 +31,13 @@ pub(crate) use file::{
     BlockReader, BlockWriter, FileError, Header, read_array, read_header_bytes, write_checked,
 };
 pub(crate) use first::write_first;
-pub(crate) use incoming::{Arrival, Incoming, checksum};
+pub(crate) use incoming::{Incoming, IncomingTransfer, checksum};
 pub use policy::LogLimits;
 pub(crate) use policy::LogUsage;
 
 /// How many snapshots stay: the newest, and the one before it, for a start that finds the newest damaged.
 const KEPT: usize = 2;
-/// Names of complete snapshots end so.
+/// The file name suffix of snapshots.
 const SUFFIX: &str = ".snapshot";
 /// The prefix of files that are being written or received. They are removed at start, except a partial transfer that can resume.
 const UNFINISHED: &str = "unfinished-";
@@ -47,55 +47,55 @@ const DAMAGED: &str = "damaged-";
 /// Reading or writing snapshots failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    /// The file system refused.
-    #[error("cannot {doing} {path}; {}", super::log_store::mend(source.kind()))]
+    /// A file operation failed.
+    #[error("cannot {doing} {path}; {}", super::log_store::io_remedy(source.kind()))]
     Io {
         /// The operation that failed.
         doing: &'static str,
-        /// To which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         source: io::Error,
     },
     /// A snapshot cannot be read.
-    #[error("read snapshot {path}")]
+    #[error("cannot read snapshot {path}")]
     Damaged {
-        /// Which.
+        /// The snapshot file.
         path: PathBuf,
         /// The damage.
         source: FileError,
     },
-    /// A snapshot is damaged, and what it held is nowhere else on this disk.
+    /// A snapshot is damaged, and its content cannot be rebuilt from this disk.
     #[error(
-        "snapshot {path} is damaged, and neither an older one nor the log makes up for it: move the node's data directory aside and let this \
+        "snapshot {path} is damaged, and cannot be rebuilt from an older snapshot and the log: move the node's data directory aside and let this \
          machine join the cluster again with a NEW node id (`quorate node replace` at a healthy node prints how)"
     )]
     Irreparable {
-        /// Which.
+        /// The snapshot file.
         path: PathBuf,
         /// The damage.
         source: Box<SnapshotError>,
     },
-    /// The directory holds less than the catalogue knows.
+    /// The snapshot that the catalogue records is missing.
     #[error("the newest snapshot ends at {}, but one up to {promised} was complete", .found.unwrap_or_default())]
     Lost {
         /// The last entry of the snapshot that was complete.
         promised: u64,
-        /// The last entry of the newest that is there.
+        /// The last entry of the newest snapshot on disk.
         found: Option<u64>,
     },
     /// The catalogue's entry cannot be read.
-    #[error("read the snapshot catalogue")]
+    #[error("cannot read the snapshot catalogue")]
     Catalogue(#[from] prost::DecodeError),
 }
 
-/// The catalogue's entry for how far snapshots reach.
-pub(crate) const CATALOGUED: &str = "snapshot";
+/// The catalogue key for the newest snapshot's log position.
+pub(crate) const CATALOGUE_KEY: &str = "snapshot";
 
-/// A state with its log position and membership.
+/// The log position and membership of a state.
 #[derive(Clone, Debug)]
 pub(crate) struct AppliedState {
-    /// The last entry in it.
+    /// The last applied entry.
     pub(crate) last: Option<LogId>,
     /// The membership at that entry.
     pub(crate) membership: StoredMembership,
@@ -103,14 +103,14 @@ pub(crate) struct AppliedState {
 
 /// A snapshot on this node's disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Watermarks {
-    /// Of which moment.
-    pub(crate) moment: AppliedState,
+pub(crate) struct StoredSnapshot {
+    /// The snapshot's log position and membership.
+    pub(crate) applied_state: AppliedState,
     /// The file.
     pub(crate) file: SnapshotFile,
 }
 
-/// The snapshots of this node. Clones are the same snapshots.
+/// This node's snapshot store. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Snapshots {
     shared: Arc<Shared>,
@@ -120,15 +120,15 @@ struct Shared {
     disk: Disk,
     directory: PathBuf,
     cluster: String,
-    newest: Mutex<Option<Watermarks>>,
-    /// Counts the snapshots that other nodes began to send: only the last of them may write here.
+    newest: Mutex<Option<StoredSnapshot>>,
+    /// The number of the latest incoming transfer. Earlier transfers may no longer write.
     turn: Mutex<u64>,
 }
 
 /// A snapshot that cannot be read, and why.
 type Damage = (PathBuf, SnapshotError);
-/// A snapshot that can be read, and what is in it.
-type Sound = (Watermarks, State);
+/// A readable snapshot and its state.
+type Intact = (StoredSnapshot, State);
 
 impl Snapshots {
     /// Opens the directory, and reads the newest intact snapshot if there is one. `log` must cover any newer one.
@@ -159,7 +159,7 @@ impl Snapshots {
         let this = Self {
             shared: Arc::new(shared),
         };
-        let (found, damaged) = this.newest_sound(names)?;
+        let (found, damaged) = this.newest_intact(names)?;
         let (newest, state) = found.unzip();
         *this.shared.newest.lock() = newest;
         match (this.expect(log), damaged) {
@@ -175,10 +175,10 @@ impl Snapshots {
 
     /// The newest readable snapshot, and the newest damaged one if that is newer. An intact file that cannot be decoded was written by another
     /// version, which is not damage.
-    fn newest_sound(
+    fn newest_intact(
         &self,
         mut names: Vec<String>,
-    ) -> Result<(Option<Sound>, Option<Damage>), SnapshotError> {
+    ) -> Result<(Option<Intact>, Option<Damage>), SnapshotError> {
         let mut newest_damaged = None;
         while let Some(name) = names.pop() {
             let path = self.shared.directory.join(name);
@@ -193,13 +193,13 @@ impl Snapshots {
         Ok((None, newest_damaged))
     }
 
-    /// Makes sure that all is there that was in a snapshot once, as the catalogue knows: in the newest, or behind it in the log.
+    /// Checks that the newest snapshot, together with the log after it, reaches the position recorded in the catalogue.
     fn expect(&self, log: &LogStore) -> Result<(), SnapshotError> {
-        let Some(entry) = log.catalogue_get(CATALOGUED) else {
+        let Some(entry) = log.catalogue_get(CATALOGUE_KEY) else {
             return Ok(());
         };
         let promised = to_log_id(peer::LogId::decode(entry)?);
-        let found = self.newest().and_then(|kept| kept.moment.last);
+        let found = self.newest().and_then(|kept| kept.applied_state.last);
         if found >= Some(promised) || (log.purged() <= found && log.holds(promised)) {
             return Ok(());
         }
@@ -210,7 +210,7 @@ impl Snapshots {
         })
     }
 
-    /// Takes a damaged snapshot out of the way, which can be done without.
+    /// Renames a damaged snapshot that is not needed, so that later starts ignore it.
     fn set_aside(&self, damaged: Option<Damage>) -> io::Result<()> {
         let Some((path, damage)) = damaged else {
             return Ok(());
@@ -229,38 +229,38 @@ impl Snapshots {
 
     /// The catalogue's entry for the newest snapshot; none before there is one.
     pub(crate) fn entry(&self) -> Option<Bytes> {
-        let last = self.newest()?.moment.last?;
+        let last = self.newest()?.applied_state.last?;
         Some(from_log_id(last).encode_to_vec().into())
     }
 
     /// The newest snapshot.
-    pub(crate) fn newest(&self) -> Option<Watermarks> {
+    pub(crate) fn newest(&self) -> Option<StoredSnapshot> {
         self.shared.newest.lock().clone()
     }
 
-    /// Writes `state` as the snapshot of `moment`. Takes seconds for a large one; not for an async task.
+    /// Writes `state` as a snapshot. This blocks for seconds if the state is large, so do not call it from an async task.
     pub(crate) fn write(
         &self,
         state: &State,
-        moment: AppliedState,
-    ) -> Result<Watermarks, SnapshotError> {
-        let path = self.unfinished("own", &moment);
+        applied_state: AppliedState,
+    ) -> Result<StoredSnapshot, SnapshotError> {
+        let path = self.unfinished("own", &applied_state);
         let header = Header {
             cluster: self.shared.cluster.clone(),
-            moment: moment.clone(),
+            applied_state: applied_state.clone(),
         };
-        let pace = self.disk().threads.pace();
-        file::write(self.files(), &path, &header, state, pace).map_err(|source| {
+        let throttle = self.disk().threads.throttle();
+        file::write(self.files(), &path, &header, state, throttle).map_err(|source| {
             SnapshotError::Io {
                 doing: "write",
                 path: path.clone(),
                 source,
             }
         })?;
-        self.adopt(&path, moment)
+        self.adopt(&path, applied_state)
     }
 
-    /// Checks a snapshot that another node sent as the one that ends with `last`.
+    /// Verifies that a received snapshot is intact, belongs to this cluster and ends with `last`.
     pub(crate) async fn check(
         &self,
         received: &Path,
@@ -269,13 +269,14 @@ impl Snapshots {
         let (this, path) = (self.clone(), received.to_owned());
         let checked = self.shared.disk.spawn_blocking(move || {
             let header = file::check(this.files(), &path)?;
-            let is_ours = header.cluster == this.shared.cluster && header.moment.last == last;
+            let is_ours =
+                header.cluster == this.shared.cluster && header.applied_state.last == last;
             if is_ours {
                 Ok(())
             } else {
                 Err(FileError::OtherSnapshot {
                     cluster: header.cluster,
-                    last: header.moment.last,
+                    last: header.applied_state.last,
                 })
             }
         });
@@ -286,16 +287,16 @@ impl Snapshots {
         })
     }
 
-    /// Takes in a snapshot that another node sent: checks it, reads it, and makes it one of ours.
-    pub(crate) fn take_in(&self, received: &Path) -> Result<(Watermarks, State), SnapshotError> {
+    /// Verifies and reads a received snapshot, and adds it to this store.
+    pub(crate) fn import(&self, received: &Path) -> Result<(StoredSnapshot, State), SnapshotError> {
         let (kept, state) = self.read(received)?;
         if received.parent() == Some(&*self.shared.directory) && !is_unfinished(received) {
             return Ok((kept, state));
         }
-        Ok((self.adopt(received, kept.moment)?, state))
+        Ok((self.adopt(received, kept.applied_state)?, state))
     }
 
-    /// The disk they are on.
+    /// The disk that stores the snapshots.
     pub(crate) fn disk(&self) -> &Disk {
         &self.shared.disk
     }
@@ -304,13 +305,13 @@ impl Snapshots {
         &*self.shared.disk.files
     }
 
-    fn unfinished(&self, kind: &str, moment: &AppliedState) -> PathBuf {
+    fn unfinished(&self, kind: &str, applied_state: &AppliedState) -> PathBuf {
         self.shared
             .directory
-            .join(format!("{UNFINISHED}{kind}-{}", name(moment.last)))
+            .join(format!("{UNFINISHED}{kind}-{}", name(applied_state.last)))
     }
 
-    fn read(&self, path: &Path) -> Result<(Watermarks, State), SnapshotError> {
+    fn read(&self, path: &Path) -> Result<(StoredSnapshot, State), SnapshotError> {
         let damaged = |source| SnapshotError::Damaged {
             path: path.to_owned(),
             source,
@@ -319,12 +320,12 @@ impl Snapshots {
         if header.cluster != self.shared.cluster {
             return Err(damaged(FileError::OtherSnapshot {
                 cluster: header.cluster,
-                last: header.moment.last,
+                last: header.applied_state.last,
             }));
         }
         Ok((
-            Watermarks {
-                moment: header.moment,
+            StoredSnapshot {
+                applied_state: header.applied_state,
                 file: SnapshotFile {
                     path: path.to_owned(),
                     length,
@@ -334,10 +335,14 @@ impl Snapshots {
         ))
     }
 
-    /// Gives a complete, synced file its name, and lets the oldest go.
-    fn adopt(&self, written: &Path, moment: AppliedState) -> Result<Watermarks, SnapshotError> {
+    /// Renames a complete, fsynced file to its final name, and deletes old snapshots.
+    fn adopt(
+        &self,
+        written: &Path,
+        applied_state: AppliedState,
+    ) -> Result<StoredSnapshot, SnapshotError> {
         let directory = &self.shared.directory;
-        let path = directory.join(name(moment.last));
+        let path = directory.join(name(applied_state.last));
         let at = |doing| {
             let path = path.clone();
             move |source| SnapshotError::Io {
@@ -352,8 +357,8 @@ impl Snapshots {
         files
             .sync_dir(directory)
             .map_err(at("sync the directory of"))?;
-        let kept = Watermarks {
-            moment,
+        let kept = StoredSnapshot {
+            applied_state,
             file: SnapshotFile {
                 path: path.clone(),
                 length,
@@ -362,7 +367,7 @@ impl Snapshots {
         let mut newest = self.shared.newest.lock();
         if newest
             .as_ref()
-            .is_none_or(|known| known.moment.last <= kept.moment.last)
+            .is_none_or(|known| known.applied_state.last <= kept.applied_state.last)
         {
             *newest = Some(kept.clone());
         }
@@ -371,7 +376,7 @@ impl Snapshots {
         Ok(kept)
     }
 
-    /// Removes all but the newest, and partial transfers of older ones. A failed removal costs space, not safety.
+    /// Deletes all but the newest `KEPT` snapshots, and outdated partial files. A failure only wastes space.
     fn forget_old(&self) {
         let Ok(names) = names(self.files(), &self.shared.directory) else {
             return;
@@ -389,13 +394,13 @@ impl Snapshots {
     }
 }
 
-/// The name of the snapshot that ends with `last`; names sort as positions do.
+/// The file name of the snapshot that ends with `last`. Names sort in log order.
 fn name(last: Option<LogId>) -> String {
     let (index, term) = last.map_or((0, 0), |id| (id.index(), id.committed_leader_id().term));
     format!("{index:020}-{term:020}{SUFFIX}")
 }
 
-/// Creates the directory, for good: what a snapshot holds is no longer in the log.
+/// Creates the directory durably. Snapshots are the only copy of purged entries.
 fn create(files: &dyn Files, directory: &Path) -> io::Result<()> {
     files.create_dir_all(directory)?;
     directory
@@ -428,5 +433,5 @@ fn remove_unfinished(files: &dyn Files, directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Where the snapshots are, below the node's directory.
+/// The subdirectory of the data directory that contains the snapshots.
 pub(crate) const SNAPSHOTS: &str = "snapshots";

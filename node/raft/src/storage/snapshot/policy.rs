@@ -1,23 +1,23 @@
 //! Decides when a snapshot is due, and how much of the log is kept before it. The periodic tick acts on it.
 //!
-//! Snapshots by the number of entries are openraft's part (`ConsensusConfig::snapshot_every`). But entries may be of a hundred bytes or of a
-//! million: what the log takes on disk and in memory, and how long a start has to read it, is bounded here.
+//! openraft triggers snapshots by entry count (`ConsensusConfig::snapshot_every`). But an entry may have a hundred bytes or a
+//! million, so this module adds limits in bytes. They bound the log's disk usage, memory usage and replay time.
 //!
-//! A snapshot is the whole state. Written again for a log that is smaller, it would be most of what a disk has to write (Ongaro, "Consensus: Bridging
-//! Theory and Practice", 5.1.3): so a large state has a longer log.
+//! The limits grow with the state. If the whole state were rewritten to compact a much smaller log, snapshots would dominate disk
+//! writes (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.3).
 
 use std::time::Duration;
 
 /// The limits of the log's size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
-    /// Bytes of log after which a snapshot is due, however few the entries, unless the last one is larger.
+    /// A snapshot is due once the log has grown by this many bytes since the last snapshot.
     pub fresh_bytes: u64,
-    /// Time after which a snapshot is due if there is anything new, so that a quiet cluster does not start from last month's.
+    /// A snapshot is due after this time if there are new entries, so that a quiet cluster's snapshot does not become very old.
     pub age: Duration,
-    /// Bytes of log that may stay behind a snapshot, for nodes that lag and to make up for a snapshot that is damaged.
+    /// How many bytes of log are retained after compaction, for lagging nodes and for recovery from a damaged snapshot.
     pub kept_bytes: u64,
-    /// How many times the size of the last snapshot the log may have in any case, fresh; twice as much stays.
+    /// Raises `fresh_bytes` to at least this multiple of the last snapshot's size, and `kept_bytes` to at least twice that.
     pub snapshots: u64,
 }
 
@@ -45,14 +45,14 @@ impl Default for LogLimits {
     }
 }
 
-/// A log as it stands. Indexes are 0 where there is none.
+/// The log's current positions. An index is 0 if there is no such entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogUsage {
-    /// Up to here entries were given up.
+    /// The last purged entry.
     pub(crate) purged: u64,
     /// The last entry in the newest snapshot.
     pub(crate) snapshot: u64,
-    /// How long that has been the newest.
+    /// The age of the newest snapshot.
     pub(crate) age: Duration,
     /// The last entry in the state.
     pub(crate) applied: u64,
@@ -75,7 +75,7 @@ impl LogUsage {
         }
     }
 
-    /// Up to where the log is to be given up now, if it takes too much: never beyond the snapshot that holds the same.
+    /// The index up to which to purge, if the log is too large. It never exceeds the newest snapshot's index.
     pub(crate) fn purge_due(&self) -> Option<u64> {
         let upto = self.snapshot.min(self.kept_from.saturating_sub(1));
         (upto > self.purged).then_some(upto)
@@ -92,7 +92,7 @@ mod tests {
         kept_bytes: 20,
         snapshots: 1,
     };
-    /// 50 entries behind the snapshot, 30 before it; all of it light and young.
+    /// A log within all limits, with 50 retained entries before the snapshot and 30 entries after it.
     const CALM: LogUsage = LogUsage {
         purged: 50,
         snapshot: 100,

@@ -56,9 +56,11 @@ impl Node {
         durable.await.unwrap().unwrap();
         let snapshots = node.open().unwrap();
         for last in [10, 20] {
-            snapshots.write(&State::default(), moment(last)).unwrap();
+            snapshots
+                .write(&State::default(), applied_state(last))
+                .unwrap();
             let entry = snapshots.entry();
-            node.log.catalogue_put(CATALOGUED, entry).await.unwrap();
+            node.log.catalogue_put(CATALOGUE_KEY, entry).await.unwrap();
         }
         node
     }
@@ -75,7 +77,7 @@ fn id(index: u64) -> LogId {
     LogId::new_term_index(1, index)
 }
 
-fn moment(last: u64) -> AppliedState {
+fn applied_state(last: u64) -> AppliedState {
     AppliedState {
         last: Some(id(last)),
         membership: StoredMembership::default(),
@@ -93,7 +95,7 @@ fn flip_a_bit(path: &Path) {
 async fn a_broken_transfer_goes_on_where_it_broke_off() {
     let (sender, receiver) = (Node::new(), Node::new());
     let sent = sender.open().unwrap();
-    let sent = sent.write(&State::default(), moment(40)).unwrap();
+    let sent = sent.write(&State::default(), applied_state(40)).unwrap();
     let body = Bytes::from(fs::read(&sent.file.path).unwrap());
     let (last, half) = (Some(id(40)), body.len() / 2);
 
@@ -103,7 +105,7 @@ async fn a_broken_transfer_goes_on_where_it_broke_off() {
     broken.add(body.slice(..half)).await.unwrap();
     drop((broken, snapshots));
 
-    // Also over a restart.
+    // The partial file survives a restart.
     let snapshots = receiver.open().unwrap();
     let held = snapshots.held(last).await.unwrap();
     let file = Fs.open(&sent.file.path, Open::Read).unwrap();
@@ -121,8 +123,8 @@ async fn a_broken_transfer_goes_on_where_it_broke_off() {
     third.add(body.slice(half..)).await.unwrap();
     let incoming = third.finish().await.unwrap();
     snapshots.check(&incoming.path, last).await.unwrap();
-    let (kept, _) = snapshots.take_in(&incoming.path).unwrap();
-    assert_eq!(kept.moment.last, last);
+    let (kept, _) = snapshots.import(&incoming.path).unwrap();
+    assert_eq!(kept.applied_state.last, last);
     assert_eq!(names(&Fs, &receiver.directory()).unwrap().len(), 1);
 }
 
@@ -137,9 +139,13 @@ async fn what_arrived_of_an_old_snapshot_goes_when_there_is_a_newer_one() {
         .await
         .unwrap();
     let held = || snapshots.held(Some(id(40)));
-    snapshots.write(&State::default(), moment(39)).unwrap();
+    snapshots
+        .write(&State::default(), applied_state(39))
+        .unwrap();
     assert_eq!(held().await.unwrap().bytes, 10);
-    snapshots.write(&State::default(), moment(41)).unwrap();
+    snapshots
+        .write(&State::default(), applied_state(41))
+        .unwrap();
     assert_eq!(held().await.unwrap().bytes, 0);
 
     let mut arriving = arrive(50).await.unwrap();
@@ -158,10 +164,10 @@ async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_it_and_the_log() {
     flip_a_bit(&node.directory().join(name(Some(id(20)))));
     for _ in 0..2 {
         let newest = node.open().unwrap().newest().unwrap();
-        assert_eq!(newest.moment.last, Some(id(10)));
+        assert_eq!(newest.applied_state.last, Some(id(10)));
     }
-    let spawn_blocking = format!("{DAMAGED}{}", name(Some(id(20))));
-    assert!(node.directory().join(spawn_blocking).exists());
+    let renamed = format!("{DAMAGED}{}", name(Some(id(20))));
+    assert!(node.directory().join(renamed).exists());
 }
 
 #[tokio::test]

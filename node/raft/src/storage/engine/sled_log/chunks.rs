@@ -9,14 +9,14 @@ use crate::storage::engine::{EngineError, RECORD_BYTES_MAX, Record};
 
 const CHUNK: u8 = b'L';
 
-/// The format of a record. A reader that meets another stops.
+/// The record format version. Any other version is an error.
 const FORMAT: u8 = 1;
 /// Format, length, CRC.
 const PREFIX_BYTES: usize = 1 + 4 + 4;
 /// Term, leader, index.
 const POSITION_BYTES: usize = 3 * 8;
 
-/// Reads and checks every chunk. Gives where records lie.
+/// Reads and verifies every chunk, and returns the index of their records.
 pub(super) fn scan(db: &sled::Db) -> Result<Runs<Place>, EngineError> {
     let mut runs = Runs::default();
     let mut chunk: Option<(u64, u16, BytesMut)> = None;

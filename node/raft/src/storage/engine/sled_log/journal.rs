@@ -1,5 +1,6 @@
-//! Frames that sled does not have yet, in a file that is written over and over. A commit is one write to a place that is there already, and one sync: no file
-//! grows, and none of sled's threads is woken. When the file is full, sled gets all of it at once.
+//! A write-ahead journal for frames that are not yet in sled. It is a fixed-size file that is overwritten repeatedly. A commit
+//! costs one write and one fsync, without growing a file or waking sled's threads. When the journal is full, all of its frames
+//! move to sled.
 //!
 //! Each frame follows the number of its slot. Slot numbers only rise, so a frame whose number does not follow the previous one is left over from an
 //! earlier pass through the file. Leftovers contain data that clients wrote, so the numbers are keyed with a secret that only sled has: a client
@@ -15,11 +16,11 @@ use crate::files::{File, Files, Fs, Open};
 use crate::storage::engine::{Batch, EngineError, frame};
 
 const NAME: &str = "journal";
-/// How much sled gets at once. The next commit waits for it, so it is kept small.
+/// The journal's size. It is small because a commit has to wait while a full journal moves to sled.
 pub(super) const BYTES: usize = 256 << 10;
 const SLOT_BYTES: usize = 8;
 
-/// The file, and how much of it counts.
+/// The journal file and the current write offset.
 pub(super) struct Journal {
     path: PathBuf,
     file: Box<dyn File>,
@@ -27,7 +28,7 @@ pub(super) struct Journal {
     end: usize,
 }
 
-/// Whether anything was ever written to the journal there.
+/// Whether anything was ever written to the journal in `dir`.
 pub(super) fn is_used(dir: &Path) -> Result<bool, EngineError> {
     let path = dir.join(NAME);
     match Fs.read(&path) {
@@ -40,8 +41,8 @@ pub(super) fn is_used(dir: &Path) -> Result<bool, EngineError> {
 }
 
 impl Journal {
-    /// Opens or creates the journal of a tree whose frames end before slot `next`, and hands over those from there on, in order. They have to be in sled before
-    /// anything is appended.
+    /// Opens or creates the journal. sled has the frames before slot `next`; all later frames are passed to `take` in order. They
+    /// must be durable in sled before anything is appended to the journal.
     pub(super) fn open(
         dir: &Path,
         key: u64,
@@ -65,9 +66,9 @@ impl Journal {
             at += SLOT_BYTES + entry.frame.len();
             expected = Some(entry.slot + slots::pieces(entry.frame.len()));
         }
-        // Each frame was durable before the next was written: one that is broken with another behind it was not torn by a crash.
+        // Each frame was durable before the next was written. So a broken frame followed by a valid frame is corruption, not a torn write.
         let due = expected.unwrap_or(next).max(next);
-        if Entry::any_behind(&written, key, at, due) {
+        if Entry::any_after(&written, key, at, due) {
             let what = format!("{} at byte {at}", path.display());
             return Err(EngineError::damaged(what));
         }
@@ -79,7 +80,7 @@ impl Journal {
         })
     }
 
-    /// Whether a frame of so many bytes may be appended.
+    /// Whether a frame of this size still fits.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.end + SLOT_BYTES + bytes <= BYTES
     }
@@ -95,13 +96,13 @@ impl Journal {
         Ok(())
     }
 
-    /// Sled has all of it for good.
+    /// Restarts at the beginning of the file. All frames must already be durable in sled.
     pub(super) fn start_over(&mut self) {
         self.end = 0;
     }
 }
 
-/// A file of full length: later writes change neither that nor where it lies.
+/// Opens the file and fills it to its full length, so that later writes change neither its size nor its block allocation.
 fn open_file(path: &Path) -> io::Result<Box<dyn File>> {
     let how = match Fs.metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Open::Create,
@@ -117,7 +118,7 @@ fn open_file(path: &Path) -> io::Result<Box<dyn File>> {
     Ok(file)
 }
 
-/// A frame as it stands in the file.
+/// A journal entry: a slot number and its frame.
 struct Entry {
     slot: u64,
     frame: Bytes,
@@ -134,8 +135,8 @@ impl Entry {
         Some(Entry { slot, frame, batch })
     }
 
-    /// Whether an entry for `slot` or a later one begins at `from` or behind it.
-    fn any_behind(file: &Bytes, key: u64, from: usize, slot: u64) -> bool {
+    /// Whether an entry for `slot` or a later slot starts at or after the offset `from`.
+    fn any_after(file: &Bytes, key: u64, from: usize, slot: u64) -> bool {
         frame::marks(file, from + SLOT_BYTES)
             .filter_map(|at| Entry::at(file, key, at - SLOT_BYTES))
             .any(|entry| entry.slot >= slot)

@@ -1,29 +1,32 @@
-//! Where frames lie in sled's tree: in numbered slots, made so that sled writes a frame once and never copies it.
+//! Stores frames in numbered slots of sled's tree, laid out so that sled writes each frame only once.
 //!
-//! sled keeps the values of neighbouring keys together in a leaf. A value that is set goes to sled's log by itself; but at every tenth change of a leaf, and
-//! when a leaf has come to more than 16 values and is split, sled writes all of the leaf again. So slots are made ahead, while they are empty and cost nothing
-//! to split, and a frame goes to a leaf that no split will reach any more. Beside each slot lies a value that stays empty: that leaves five frames to a leaf at
-//! most, and they are set and removed within ten changes.
+//! sled groups neighbouring keys into a leaf. Setting a value normally writes only that value. But sled rewrites the whole leaf
+//! at every tenth change, and when the leaf exceeds 16 values and is split. The layout avoids both:
+//!
+//! - Slots are created in advance, so their leaves are split while empty. A frame is written only to a leaf that will not be split again.
+//! - Each slot is followed by an empty spacer value. A leaf therefore holds at most five frames, which are written and removed
+//!   within ten changes.
 
 use bytes::{Bytes, BytesMut};
 
 use super::in_sled;
-use crate::storage::engine::frame::{self, Spot};
+use crate::storage::engine::frame::{self, FramePosition};
 use crate::storage::engine::{Batch, EngineError};
 
-/// Above a quarter of a segment a leaf becomes a blob file. It has 20 values at most, and that only for a moment, when it takes in the last three of a
-/// neighbour: at this size each they would still fit. Most commits of a busy node fit one value.
+/// The maximum size of a value, which fits most commits of a busy node. A leaf larger than a quarter of a segment becomes a blob
+/// file. A leaf briefly has up to 20 values, when it absorbs a neighbour's last three, and 20 values of this size still fit.
 const VALUE_BYTES: usize = 192 << 10;
-/// Slots behind the newest frame. They make it the 18th value from the end, and only the last 17 can lie in a leaf that is still to be split.
+/// The number of empty slots after the newest frame. They make that frame the 18th value from the end, and only the last 17
+/// values can be in a leaf that will still be split.
 const AHEAD: u64 = 8;
-/// Slots that are removed at a time. A purge gives up tens of thousands of them, and the next vote is not to wait for that.
+/// The number of slots removed per commit. A purge releases tens of thousands of slots, and a vote must not wait until all are removed.
 const REMOVED_AT_ONCE: u64 = 1024;
 
-/// Begins the keys of slots. They come behind all other keys, so that new slots share no leaf with anything that is large.
+/// The key prefix of slots. It sorts after all other keys, so that new slots never share a leaf with a large value.
 const SLOT: u8 = b'S';
-/// Ends the key of the value that is a frame, or a piece of one.
+/// The key suffix of the value that holds a frame, or a piece of a frame.
 const PIECE: u8 = 0;
-/// Ends the key of the value beside it, which stays empty.
+/// The key suffix of a slot's empty spacer value.
 const SPACER: u8 = 1;
 
 /// Consecutive slots that hold one frame.
@@ -39,21 +42,21 @@ impl Span {
     }
 }
 
-/// Which slots there are. One owner writes to them.
+/// The range of existing slots. It has a single writer.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
-    /// The oldest.
+    /// The oldest slot.
     first: u64,
     /// The slots before this one are being removed.
     kept: u64,
-    /// Where the next frame goes. All before it hold frames, or did; all from here on are empty.
+    /// The slot for the next frame. This slot and all later slots are empty.
     next: u64,
-    /// Behind the last.
+    /// One past the last slot that has been created.
     end: u64,
 }
 
 impl Slots {
-    /// Finds the slots of a tree, and hands over the frames from slot `needed` on, in order: where each lies, what it says, and how long it is.
+    /// Scans the tree. Calls `take` with the span, batch and length of each frame from slot `needed` on, in order.
     pub(super) fn open(
         db: &sled::Db,
         needed: u64,
@@ -103,13 +106,13 @@ impl Slots {
         self.next
     }
 
-    /// The frame of a batch, and its slots: those behind all others.
+    /// Encodes a batch as a frame, and allocates the next slots for it.
     pub(super) fn assign(&mut self, batch: &Batch) -> (Span, Bytes) {
-        let frame = frame::encode(batch, spot(self.next));
+        let frame = frame::encode(batch, position(self.next));
         (self.take(frame.len()), frame.into())
     }
 
-    /// The slots of the next frame, which has so many bytes.
+    /// Allocates the next slots for a frame of the given size.
     pub(super) fn take(&mut self, bytes: usize) -> Span {
         let span = Span {
             first: self.next,
@@ -119,7 +122,7 @@ impl Slots {
         span
     }
 
-    /// Writes a frame to its slots, all of it or nothing.
+    /// Writes a frame to its slots atomically.
     pub(super) fn write(
         &mut self,
         db: &sled::Db,
@@ -128,7 +131,7 @@ impl Slots {
     ) -> Result<(), EngineError> {
         self.make_until(db, span.end() + AHEAD)?;
         if span.pieces == 1 {
-            // One change is whole or not there; a batch of sled's would be one more write, and wake its threads once more.
+            // A single insert is already atomic. A sled batch would cost an extra write and wake sled's threads again.
             db.insert(key(span.first, PIECE), frame)
                 .map_err(in_sled("write a frame"))?;
         } else {
@@ -141,7 +144,7 @@ impl Slots {
         Ok(())
     }
 
-    /// Makes empty slots until there are all before `end`, in order: that is what fills leaves evenly.
+    /// Creates the missing empty slots before `end`. Creating them in order fills the leaves evenly.
     fn make_until(&mut self, db: &sled::Db, end: u64) -> Result<(), EngineError> {
         while self.end < end {
             for part in [PIECE, SPACER] {
@@ -153,7 +156,7 @@ impl Slots {
         Ok(())
     }
 
-    /// Starts to remove the slots before `needed` once they are a third of all.
+    /// Releases the slots before `needed` for removal, once they make up a third of all used slots.
     ///
     /// sled copies what is left of a segment when half of it is unused. Removing a few slots every second would make it copy half of every
     /// segment, which doubles its writes. When many go at once, a segment is often empty before sled looks.
@@ -196,14 +199,14 @@ pub(super) fn read(db: &sled::Db, span: Span) -> Result<Batch, EngineError> {
     decode(&frame.freeze(), span.first)
 }
 
-/// How many slots a frame of so many bytes takes.
+/// The number of slots needed for a frame of the given size.
 pub(super) fn pieces(bytes: usize) -> u64 {
     bytes.div_ceil(VALUE_BYTES) as u64
 }
 
-/// The batch whose frame begins `bytes`, if it was written for this slot, and how long that is.
+/// Decodes the frame at the start of `bytes`, if it was written for slot `first`. Returns its batch and length.
 pub(super) fn find(bytes: &Bytes, first: u64) -> Option<(Batch, u64)> {
-    frame::decode(bytes, spot(first))
+    frame::decode(bytes, position(first))
 }
 
 /// Decodes a frame that was written for this slot.
@@ -215,9 +218,9 @@ pub(super) fn decode(frame: &Bytes, first: u64) -> Result<Batch, EngineError> {
     Ok(batch)
 }
 
-/// A frame is written for its first slot, and for no other.
-fn spot(first: u64) -> Spot {
-    Spot {
+/// The position that a frame's checksum covers, which ties the frame to its first slot.
+fn position(first: u64) -> FramePosition {
+    FramePosition {
         segment: first,
         offset: 0,
     }

@@ -7,7 +7,7 @@ use quorate_proto::peer;
 use tempfile::TempDir;
 
 use super::*;
-use crate::storage::engine::frame::{self, Spot};
+use crate::storage::engine::frame::{self, FramePosition};
 
 fn record(term: u64, index: u64, bytes: usize) -> Record {
     let data = (0..bytes).map(|at| (at / 7) as u8 ^ index as u8);
@@ -45,7 +45,7 @@ fn full_values(log: &SledLog, prefix: u8) -> usize {
 
 #[test]
 fn a_record_is_written_once_and_removed_without_a_copy() {
-    // All of it fits the first segment, so that the file is as long as what was ever written.
+    // Everything fits the first segment, so the file's length equals the total bytes written.
     const RECORDS: u64 = 150;
     const BYTES: usize = 64_000;
     let dir = TempDir::new().unwrap();
@@ -103,7 +103,7 @@ fn voting(term: u64) -> Batch {
     }
 }
 
-/// A log with five votes, of which sled has none yet.
+/// Creates a log with five votes that are only in the journal.
 fn five_votes(dir: &Path) {
     let (log, _) = SledLog::open(dir).unwrap();
     for term in 1..=5 {
@@ -123,7 +123,7 @@ fn what_only_the_journal_has_goes_to_sled_with_the_next_start() {
     let (log, head) = SledLog::open(dir.path()).unwrap();
     assert_eq!(head.vote.unwrap().term, 5);
     assert_eq!(full_values(&log, b'S'), 5);
-    // Begins the journal anew, over what stands there.
+    // This commit overwrites the start of the journal.
     log.commit(&voting(6)).unwrap();
     drop(log);
     assert_eq!(last_term(dir.path()).unwrap(), 6);
@@ -159,17 +159,21 @@ fn what_a_caller_has_written_is_never_taken_for_the_journals_own() {
     let dir = TempDir::new().unwrap();
     let (log, _) = SledLog::open(dir.path()).unwrap();
     let slot = 1000_u64;
-    let spot = Spot {
+    let position = FramePosition {
         segment: slot,
         offset: 0,
     };
-    let forged = [&slot.to_be_bytes()[..], &frame::encode(&voting(9), spot)].concat();
+    let forged = [
+        &slot.to_be_bytes()[..],
+        &frame::encode(&voting(9), position),
+    ]
+    .concat();
     let mut sly = record(1, 1, 500);
     sly.data = [&sly.data[..], &forged].concat().into();
     log.commit(&appending([sly])).unwrap();
     drop(log);
     let (log, _) = SledLog::open(dir.path()).unwrap();
-    // Stands over the beginning of the record, and leaves the rest of it behind itself.
+    // This commit overwrites the start of the record, and leaves the forged frame after it.
     log.commit(&voting(1)).unwrap();
     drop(log);
     assert_eq!(last_term(dir.path()).unwrap(), 1);
@@ -209,7 +213,7 @@ fn a_frame_that_is_gone_is_noticed() {
     );
 }
 
-/// A value's checksum and what else earlier versions put before it.
+/// Encodes a metadata value as earlier versions did: format byte, checksum, body.
 fn old_note(message: &impl Message) -> Vec<u8> {
     let body = message.encode_to_vec();
     [&[1_u8][..], &crc32c::crc32c(&body).to_be_bytes(), &body].concat()
@@ -253,7 +257,7 @@ fn a_disk_from_before_there_were_frames_goes_on() {
         node: 0,
         index: 4,
     };
-    // One record is so large that it lies in three pieces.
+    // One record is large enough to be stored in three pieces.
     let size = |index| if index == 31 { 150_000 } else { 100 };
     let mut records: Vec<Record> = (1..=40)
         .map(|index| record(1, index, size(index)))
@@ -273,7 +277,7 @@ fn a_disk_from_before_there_were_frames_goes_on() {
     assert_eq!(head.catalogue.get("any"), Some(&named));
     assert_eq!(log.read(5, 40, usize::MAX).unwrap(), records[4..]);
 
-    // A new leader overrules the end, and cuts a chunk.
+    // A new leader truncates the log in the middle of a chunk.
     let mut batch = Batch::default();
     batch.truncate(25);
     batch.append((25..=60).map(|index| record(2, index, 50)));

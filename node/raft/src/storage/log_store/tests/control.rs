@@ -1,18 +1,18 @@
-//! The control for these tests: records appended to one plain file, each fsynced before it is reported.
+//! The experimental control for the durability tests: a plain file, in which each record is appended and fsynced before it is reported.
 
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::said::Said;
-use super::worker::{say, size_of};
+use super::acknowledged::Acknowledged;
+use super::worker::{report, size_of};
 
-/// The term of all its records.
+/// The term reported for every record.
 const TERM: u64 = 0;
 /// Number, length, checksum of the data.
 const HEADER_BYTES: usize = 16;
-/// The file begins anew once it is this long, so that reading it stays quick.
+/// The file is emptied at this size, so that reading it stays fast.
 const FILE_BYTES: u64 = 64 << 20;
 
 fn path_in(dir: &Path) -> PathBuf {
@@ -31,7 +31,7 @@ fn record(number: u64) -> Vec<u8> {
     .concat()
 }
 
-/// Number of the first record, of the one that would come next, and where it would lie.
+/// Returns the first record's number, the next record's number, and the next record's offset.
 fn read(dir: &Path) -> io::Result<(u64, u64, u64)> {
     let bytes = match fs::read(path_in(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((1, 1, 0)),
@@ -61,23 +61,23 @@ pub(super) fn work(dir: &Path) -> io::Result<()> {
     fs::File::open(dir)?.sync_all()?;
     loop {
         if end > FILE_BYTES {
-            say(&format!("purges {}", number - 1));
+            report(&format!("purges {}", number - 1));
             file.set_len(0)?;
             end = 0;
         }
         let record = record(number);
         file.write_all_at(&record, end)?;
         file.sync_data()?;
-        say(&format!("appended {TERM} {number} {number}"));
+        report(&format!("appended {TERM} {number} {number}"));
         (number, end) = (number + 1, end + record.len() as u64);
     }
 }
 
-pub(super) fn check(dir: &Path, said: &Said, at: &str) {
+pub(super) fn check(dir: &Path, acknowledged: &Acknowledged, at: &str) {
     let (first, next, _) = read(dir).unwrap();
     let (Some((oldest, _)), Some((newest, _))) = (
-        said.entries.first_key_value(),
-        said.entries.last_key_value(),
+        acknowledged.entries.first_key_value(),
+        acknowledged.entries.last_key_value(),
     ) else {
         return;
     };

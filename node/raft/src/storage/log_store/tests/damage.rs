@@ -20,10 +20,11 @@ use super::{
 };
 use crate::types::{Entry, LogId, Vote};
 
-/// Each engine in each way, unless told otherwise.
+/// The default number of trials for each engine and kind of damage.
 const DAMAGES: u64 = 15;
 const ENTRIES: u64 = 120;
-/// The last entries of the two snapshots, and how far the log is purged: it reaches back to the older one. So many entries are there by then.
+/// The last indexes of the two snapshots. The log is purged up to `PURGED` when it has `BEFORE_PURGE` entries, so it still
+/// reaches back to the older snapshot.
 const SNAPSHOTS: [u64; 2] = [30, 70];
 const PURGED: u64 = 20;
 const BEFORE_PURGE: u64 = 84;
@@ -34,7 +35,8 @@ fn entries(indexes: Range<u64>) -> Vec<Entry> {
         .collect()
 }
 
-/// A node that was stopped in order, so that its guard knows where the log ended. A purge gives sled all that its journal has; the rest is in the journal alone.
+/// Creates a cleanly stopped node, whose guard file records the end of the log. The purge moves the journal into sled, so later
+/// entries are only in the journal.
 async fn sound_node(dir: &Path, engine: EngineKind) {
     let mut store = open(&config(dir, engine)).unwrap();
     store.save_vote(&Vote::new_committed(2, 1)).await.unwrap();
@@ -54,7 +56,7 @@ async fn sound_node(dir: &Path, engine: EngineKind) {
     store.stop().await.unwrap();
 }
 
-/// One of the files that hold what the node knows: mostly one with the log.
+/// Picks a random data file, most often a log file.
 fn any_file(dir: &Path, rng: &mut StdRng) -> PathBuf {
     let snapshot = |last: u64| {
         let name = format!("snapshots/{last:020}-{:020}.snapshot", 2);
@@ -76,7 +78,7 @@ fn log_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// In an order that a seed can count on.
+/// Lists the files in sorted order, so that a seed is reproducible.
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir)
         .unwrap()
@@ -122,7 +124,7 @@ fn written_bytes(file: &Path) -> u64 {
         .map_or(1, |last| last as u64 + 1)
 }
 
-/// Whether the node was refused. If not, the damage must have done no harm.
+/// Returns whether the node refuses to start. If it starts, asserts that no data was lost.
 async fn is_refused(dir: &Path, engine: EngineKind, damage: &str) -> bool {
     let Ok(mut store) = reopen(dir, engine) else {
         return true;
@@ -137,7 +139,7 @@ async fn is_refused(dir: &Path, engine: EngineKind, damage: &str) -> bool {
         Some(Vote::new_committed(2, 1)),
         "{at}"
     );
-    // Where the purge is lost, there is more than there was to be; that does no harm.
+    // If the purge was lost, the log has extra old entries, which is harmless.
     let found = store.try_get_log_entries(..).await.unwrap();
     let first = found.first().map_or(0, |entry| entry.log_id.index);
     assert_eq!(found, entries(first.min(PURGED + 1)..ENTRIES), "{at}");

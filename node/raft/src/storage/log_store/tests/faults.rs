@@ -1,4 +1,4 @@
-//! A disk that fails: the node learns it, every waiter gets an answer, and nothing is written any more.
+//! Tests a failing disk: the failure is reported to the node, every waiting write gets an error, and nothing more is written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -3,18 +3,18 @@
 use std::fs;
 use std::path::Path;
 
+use super::acknowledged::{Acknowledged, WorkerOutput};
 use super::rig::{self, system};
-use super::said::{Said, Words};
 use super::worker::{STOPPED, Subject};
 use super::{SEED, env_number, reopen};
 
 /// How often the disk fills up.
 const TIMES: u64 = 3;
-/// What is left free each time: less than a log takes that is purged now and then.
+/// The free space in each round. It is less than the log needs, even with purging.
 const ROOM_BYTES: u64 = 6 << 20;
-/// What a worker says at most before such a disk is full.
+/// The disk must fill up before the worker has reported this many lines.
 const LINES: u64 = 10_000;
-/// A disk that is large enough.
+/// The size to which the disk grows after it has been full.
 const LARGE: &str = "2g";
 
 #[test]
@@ -40,14 +40,14 @@ fn in_child_fill_up() {
     fs::create_dir(&top).unwrap();
     system("mount", &["-t", "tmpfs", "tmpfs", top.to_str().unwrap()]);
     let dir = top.join("node");
-    let mut said = Said::default();
+    let mut acknowledged = Acknowledged::default();
     for time in 0..TIMES {
         let at = format!("{task}, full for time {time} of seed {seed}");
         let used = rustix::fs::statvfs(&top).unwrap();
         let used = (used.f_blocks - used.f_bfree) * used.f_frsize;
         resize(&top, &(used + ROOM_BYTES).to_string());
         let mut child = subject.start(&dir, seed + time, None);
-        let stopped = said.hear(&mut Words::of(&mut child), LINES);
+        let stopped = acknowledged.read_reports(&mut WorkerOutput::of(&mut child), LINES);
         let why = stopped.unwrap_or_else(|| panic!("{at}: the worker did not say that it stopped"));
         assert!(why.contains("free some space"), "{at}: {why}");
         assert_eq!(child.wait().unwrap().code(), Some(STOPPED), "{at}");
@@ -56,12 +56,12 @@ fn in_child_fill_up() {
             assert!(refused.contains("free some space"), "{at}: {refused}");
         }
         resize(&top, LARGE);
-        subject.check(&dir, &said, &at);
+        subject.check(&dir, &acknowledged, &at);
     }
     system("umount", &["--lazy", top.to_str().unwrap()]);
     println!(
         "{task}: {TIMES} times full, {} lines heard, seed {seed}: nothing lost",
-        said.lines
+        acknowledged.lines
     );
 }
 

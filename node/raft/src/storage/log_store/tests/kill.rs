@@ -9,13 +9,13 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::said::{Said, Words};
+use super::acknowledged::{Acknowledged, WorkerOutput};
 use super::worker::Subject;
 use super::{EngineKind, SEED, env_number};
 
-/// Kills per engine unless told otherwise: enough to hit opening, flushing, snapshots and purging, and over in seconds.
+/// The default number of kills per engine. It is enough to hit opening, flushing, snapshots and purging, and takes only seconds.
 const KILLS: u64 = 20;
-/// What a worker says at most before it is killed.
+/// The maximum number of lines that a worker reports before it is killed.
 const LINES: u64 = 60;
 
 #[test]
@@ -37,40 +37,41 @@ fn kill_often(engine: EngineKind) {
         env_number(SEED, 1),
     );
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut said = Said::default();
+    let mut acknowledged = Acknowledged::default();
     for kill in 0..kills {
-        let death = death(&mut rng);
-        let mut child = subject.start(&dir, seed + kill, death.as_deref());
-        let mut words = Words::of(&mut child);
-        let stopped = if death.is_none() && rng.random_bool(0.3) {
-            // Early, often while it still opens the log.
+        let crash_point = crash_point(&mut rng);
+        let mut child = subject.start(&dir, seed + kill, crash_point.as_deref());
+        let mut output = WorkerOutput::of(&mut child);
+        let stopped = if crash_point.is_none() && rng.random_bool(0.3) {
+            // Kill the worker early, often while it is still opening the log.
             let wait = Duration::from_millis(rng.random_range(0..80));
             let killer = thread::spawn(move || {
                 thread::sleep(wait);
                 kill_now(child);
             });
-            let stopped = said.hear(&mut words, u64::MAX);
+            let stopped = acknowledged.read_reports(&mut output, u64::MAX);
             killer.join().unwrap();
             stopped
         } else {
-            let stopped = said.hear(&mut words, rng.random_range(1..LINES));
+            let stopped = acknowledged.read_reports(&mut output, rng.random_range(1..LINES));
             kill_now(child);
-            // What it said before it died counts, too.
-            stopped.or_else(|| said.hear(&mut words, u64::MAX))
+            // Reports that are still in the pipe count too.
+            stopped.or_else(|| acknowledged.read_reports(&mut output, u64::MAX))
         };
         let at = format!("{} after kill {kill} of seed {seed}", engine.name());
         assert_eq!(stopped, None, "{at}: the worker stopped by itself");
-        subject.check(&dir, &said, &at);
+        subject.check(&dir, &acknowledged, &at);
     }
     println!(
         "{}: {kills} kills, {} lines heard, seed {seed}: nothing lost",
         engine.name(),
-        said.lines
+        acknowledged.lines
     );
 }
 
-/// At which change of which files the worker kills itself: half the time not at all, and often at one of the snapshots', which are few.
-fn death(rng: &mut StdRng) -> Option<String> {
+/// Picks the file operation at which the worker kills itself, or `None` half of the time. Snapshot operations are rare, so they
+/// get extra weight.
+fn crash_point(rng: &mut StdRng) -> Option<String> {
     match rng.random_range(0..4) {
         0 => Some(format!("snapshots:{}", rng.random_range(1..25))),
         1 => Some(format!(":{}", rng.random_range(1..300))),

@@ -4,18 +4,18 @@
 // These tests wait for real processes, which no paused clock can stand in for.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod acknowledged;
 mod control;
+mod crashing_files;
 mod damage;
-mod deadly;
 mod faults;
 mod full;
 mod kill;
 mod power;
 mod reads;
+mod refused_starts;
 mod rig;
-mod said;
 mod suite;
-mod veto;
 mod worker;
 
 use std::fs;
@@ -35,10 +35,10 @@ use crate::threads::Threads;
 use crate::types::{Command, Entry, LogId, Payload, Types};
 
 const ENGINES: [EngineKind; 2] = [EngineKind::Sled, EngineKind::Segments];
-/// The variable that says where random numbers begin.
+/// The environment variable that sets the random seed.
 const SEED: &str = "QUORATE_STORAGE_SEED";
 
-/// The machine's own, with a writer on a thread.
+/// The real file system, with a dedicated writer thread.
 fn disk() -> Disk {
     Disk {
         files: Arc::new(Fs),

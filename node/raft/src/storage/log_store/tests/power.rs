@@ -5,14 +5,14 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::acknowledged::{Acknowledged, WorkerOutput};
 use super::rig::{self, Disk};
-use super::said::{Said, Words};
 use super::worker::{STOPPED, Subject};
 use super::{SEED, env_number};
 
-/// Cuts for each engine, and as many for the control, unless told otherwise.
+/// The default number of power cuts for each engine and for the control.
 const CUTS: u64 = 6;
-/// Room for the log, the snapshots, and what sled takes besides.
+/// Enough space for the log, the snapshots and sled's overhead.
 const DISK_BYTES: u64 = 2 << 30;
 
 #[test]
@@ -46,19 +46,19 @@ fn in_child_cut_often() {
     let disk = Disk::new(home.path(), DISK_BYTES);
     let dir = disk.top.join("node");
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut said = Said::default();
+    let mut acknowledged = Acknowledged::default();
     for cut in 0..cuts {
         disk.mount();
         let at = format!("{task} before cut {cut} of seed {seed}");
         if cut > 0 {
-            subject.check(&dir, &said, &at);
+            subject.check(&dir, &acknowledged, &at);
         }
         let mut child = subject.start(&dir, seed + cut, None);
-        let mut words = Words::of(&mut child);
-        let stopped = said.hear(&mut words, rng.random_range(1..80));
+        let mut output = WorkerOutput::of(&mut child);
+        let stopped = acknowledged.read_reports(&mut output, rng.random_range(1..80));
         assert_eq!(stopped, None, "{at}: the disk was sound");
         disk.cut_power();
-        let stopped = said.hear_out(&mut words);
+        let stopped = acknowledged.read_after_power_cut(&mut output);
         assert!(
             stopped.is_some(),
             "{at}: the worker did not say why it ended"
@@ -69,12 +69,12 @@ fn in_child_cut_often() {
     disk.mount();
     subject.check(
         &dir,
-        &said,
+        &acknowledged,
         &format!("{task} after all cuts of seed {seed}"),
     );
     disk.unmount();
     println!(
         "{task}: {cuts} power cuts, {} lines heard, seed {seed}: nothing lost",
-        said.lines
+        acknowledged.lines
     );
 }

@@ -1,4 +1,5 @@
-//! Reads: from memory while entries are recent, from disk beyond, and never a mixture of before and after.
+//! Tests log reads. Recent entries come from memory and older entries from disk. A read never mixes entries from before and after
+//! a truncation.
 
 use futures::TryStreamExt;
 use openraft::RaftLogReader;
@@ -48,7 +49,7 @@ async fn readers_beside_truncations_see_one_history_or_the_other() {
             .await
             .unwrap();
         store.stop().await.unwrap();
-        // Opened anew, so that nothing is in memory.
+        // Reopen the store, so that the cache is empty.
         let mut store = open(&config(dir.path(), engine)).unwrap();
         let mut reader = store.clone();
         let reading = tokio::spawn(async move {

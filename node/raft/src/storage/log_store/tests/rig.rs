@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-/// Set in the namespace, to what the rig is to do.
+/// The environment variable that passes the task to the child process in the namespace.
 const TASK: &str = "QUORATE_STORAGE_RIG";
-/// Where Debian has what mounts and makes file systems, which not everybody's PATH knows.
+/// Debian's directories for `mount` and `mkfs`, which are not in every user's PATH.
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
-/// How long a file system may take to be let go of.
+/// How long unmounting may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// `EXT4_IOC_SHUTDOWN` without writing the journal: what is not on disk by now never gets there.
 const CUT_POWER: &str = r#"
@@ -40,11 +40,11 @@ pub(super) fn run(name: &str, task: &str) {
         String::from_utf8_lossy(&ended.stderr),
     );
     assert!(ended.status.success(), "{out}\n{errors}");
-    let told = out.lines().filter(|line| line.starts_with(task));
-    told.for_each(|line| println!("{line}"));
+    let summaries = out.lines().filter(|line| line.starts_with(task));
+    summaries.for_each(|line| println!("{line}"));
 }
 
-/// What [`run`] asked for; nothing outside of it.
+/// The task passed to [`run`], or `None` if this process was not started by [`run`].
 pub(super) fn task() -> Option<String> {
     std::env::var(TASK).ok()
 }
@@ -80,12 +80,12 @@ impl Disk {
         system("mount", &["-t", "ext4", "-o", "loop", image, top]);
     }
 
-    /// From now on nothing reaches the disk, and all who write to it are told so.
+    /// Simulates a power cut. Nothing more reaches the disk, and all writes fail.
     pub(super) fn cut_power(&self) {
         system("perl", &["-e", CUT_POWER, self.top.to_str().unwrap()]);
     }
 
-    /// Unmounts it, and waits until the kernel has forgotten all that it knew of it.
+    /// Unmounts the disk, and waits until the kernel has released the file system.
     pub(super) fn unmount(&self) {
         let top = self.top.to_str().unwrap();
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
@@ -95,7 +95,7 @@ impl Disk {
         });
         let device = device.unwrap().0.trim_start_matches("/dev/");
         let known = Path::new("/proc/fs/ext4").join(device);
-        // The engine's threads let go of their files a little after it was closed.
+        // The engine's threads close their files shortly after the engine is dropped.
         wait_until("the disk to be unmounted", || {
             let mut unmounting = Command::new("umount");
             let ended = unmounting.arg(top).stderr(Stdio::null()).status();

@@ -16,8 +16,8 @@ use quorate_core::ids::NodeId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::deadly::Deadly;
-use super::said::Said;
+use super::acknowledged::Acknowledged;
+use super::crashing_files::CrashingFiles;
 use super::{EngineKind, LogStore, append, config, control, entry, env_number, reopen};
 use crate::config::ConsensusConfig;
 use crate::state_machine::Machine;
@@ -28,14 +28,14 @@ use crate::types::{Entry, LogId, SnapshotFile, Types, Vote};
 
 const DIR: &str = "QUORATE_STORAGE_CHILD_DIR";
 const SUBJECT: &str = "QUORATE_STORAGE_CHILD_SUBJECT";
-/// How the child ends by itself when the disk fails, after it has said so.
+/// The child's exit code after it has reported a disk failure.
 pub(super) const STOPPED: i32 = 3;
 /// Entries that the child keeps when it purges.
 const KEPT: u64 = 200;
 /// How far a snapshot from another node is ahead.
 const AHEAD: u64 = 50;
 
-/// What is held to its promises.
+/// The storage under test.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Subject {
     /// A node's disk with this log engine.
@@ -56,8 +56,8 @@ impl Subject {
         name.parse().map_or(Self::Control, Self::Store)
     }
 
-    /// Starts the child on `dir`. It dies by itself at the change of its files that `death` says, if it says one.
-    pub(super) fn start(self, dir: &Path, seed: u64, death: Option<&str>) -> Child {
+    /// Starts the child on `dir`. If `crash_point` is given, the child kills itself at that file operation.
+    pub(super) fn start(self, dir: &Path, seed: u64, crash_point: Option<&str>) -> Child {
         let name = concat!(module_path!(), "::in_child_work");
         let name = name.split_once("::").unwrap().1;
         let mut command = Command::new(std::env::current_exe().unwrap());
@@ -69,38 +69,38 @@ impl Subject {
             .env(super::SEED, seed.to_string())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
-        if let Some(death) = death {
-            command.env(Deadly::AT, death);
+        if let Some(crash_point) = crash_point {
+            command.env(CrashingFiles::AT, crash_point);
         }
         command.spawn().unwrap()
     }
 
-    /// Whether all that was said is there.
-    pub(super) fn check(self, dir: &Path, said: &Said, at: &str) {
+    /// Asserts that everything reported as durable is on disk.
+    pub(super) fn check(self, dir: &Path, acknowledged: &Acknowledged, at: &str) {
         match self {
-            Self::Store(engine) => check(dir, engine, said, at),
-            Self::Control => control::check(dir, said, at),
+            Self::Store(engine) => check(dir, engine, acknowledged, at),
+            Self::Control => control::check(dir, acknowledged, at),
         }
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn check(dir: &Path, engine: EngineKind, said: &Said, at: &str) {
+async fn check(dir: &Path, engine: EngineKind, acknowledged: &Acknowledged, at: &str) {
     let mut store = reopen(dir, engine).unwrap_or_else(|error| panic!("{at}: {error:?}"));
     let vote = store.read_vote().await.unwrap();
     let vote = vote.map_or(0, |vote| vote.leader_id.term);
     assert!(
-        vote >= said.vote,
+        vote >= acknowledged.vote,
         "{at}: voted in {}, found {vote}",
-        said.vote
+        acknowledged.vote
     );
     let machine = machine(dir, super::disk(), &store);
     let machine = machine.unwrap_or_else(|error| panic!("{at}: {error:?}"));
     let snapshot = machine.last().map_or(0, |last| last.index);
     assert!(
-        snapshot >= said.snapshot && machine.last() >= store.purged(),
+        snapshot >= acknowledged.snapshot && machine.last() >= store.purged(),
         "{at}: a snapshot up to {} was complete, and the log is purged up to {:?}; the snapshot found ends at {snapshot}",
-        said.snapshot,
+        acknowledged.snapshot,
         store.purged()
     );
     let entries = store.try_get_log_entries(..).await.unwrap();
@@ -108,7 +108,7 @@ async fn check(dir: &Path, engine: EngineKind, said: &Said, at: &str) {
         assert_eq!(found.log_id.index + 1, after.log_id.index, "{at}: a hole");
     }
     let first = entries.first().map_or(0, |entry| entry.log_id.index);
-    for (index, term) in &said.entries {
+    for (index, term) in &acknowledged.entries {
         let found = index
             .checked_sub(first)
             .and_then(|at| entries.get(at as usize));
@@ -126,12 +126,12 @@ pub(super) fn machine(dir: &Path, disk: Disk, log: &LogStore) -> io::Result<Mach
     Machine::open(&config, disk, log.clone()).map_err(io::Error::other)
 }
 
-/// An entry whose size follows from its position, so that whoever knows the position knows the bytes.
+/// An entry whose content is determined by its term and index, so that the checker can reconstruct it.
 pub(super) fn sized_entry(term: u64, index: u64) -> Entry {
     entry(term, index, size_of(term, index))
 }
 
-/// From a byte to the most that may be proposed.
+/// An entry's size, between one byte and the maximum command size.
 pub(super) fn size_of(term: u64, index: u64) -> usize {
     match (term * 31 + index) % 100 {
         0 => COMMAND_BYTES_MAX,
@@ -142,18 +142,18 @@ pub(super) fn size_of(term: u64, index: u64) -> usize {
     }
 }
 
-pub(super) fn say(words: &str) {
+pub(super) fn report(words: &str) {
     let mut out = io::stdout().lock();
     if writeln!(out, "@{words}")
         .and_then(|()| out.flush())
         .is_err()
     {
-        // The test is gone.
+        // The parent test has exited.
         std::process::exit(STOPPED);
     }
 }
 
-/// Not a test by itself: what the tests start and end. It works until then, or until its disk fails.
+/// The child process's entry point, not a real test. It runs until it is killed or its disk fails.
 #[test]
 #[ignore = "started and ended by the tests of this folder"]
 fn in_child_work() {
@@ -171,12 +171,12 @@ fn in_child_work() {
         causes.push(cause.to_string());
         next = cause.source();
     }
-    say(&format!("stopped {}", causes.join(": ").replace('\n', " ")));
-    // Without waiting for threads that may hang on the disk.
+    report(&format!("stopped {}", causes.join(": ").replace('\n', " ")));
+    // Exit without joining threads, which may be blocked on the disk.
     std::process::exit(STOPPED);
 }
 
-/// A node's disk, and what Raft knows of it.
+/// Performs random Raft operations on a node's storage.
 struct Worker {
     store: LogStore,
     machine: Machine,
@@ -187,7 +187,7 @@ struct Worker {
 #[tokio::main(flavor = "current_thread")]
 async fn work(dir: &Path, engine: EngineKind, rng: StdRng) -> io::Result<()> {
     let disk = Disk {
-        files: Arc::new(Deadly::from_env()),
+        files: Arc::new(CrashingFiles::from_env()),
         threads: Threads::Own(1),
     };
     let mut settings = config(dir, engine);
@@ -197,7 +197,7 @@ async fn work(dir: &Path, engine: EngineKind, rng: StdRng) -> io::Result<()> {
     if let Some(last) = machine.last()
         && store.get_log_state().await?.last_log_id < Some(last)
     {
-        // A snapshot was installed, and the log did not hear of it: Raft mends that at its start.
+        // A snapshot was installed, but the log was not purged before the crash. Raft repairs this at startup too.
         store.purge(last).await?;
     }
     let term = store
@@ -223,7 +223,7 @@ impl Worker {
         match self.rng.random_range(0..24) {
             0 => self.vote().await,
             1 if last > snapshot + 30 => self.truncate(last).await,
-            2 | 3 if last > snapshot + KEPT => self.let_go(last - KEPT).await,
+            2 | 3 if last > snapshot + KEPT => self.compact(last - KEPT).await,
             4 => {
                 let value = Some(last.to_string().into());
                 self.store.catalogue_put("any", value).await
@@ -236,30 +236,30 @@ impl Worker {
     async fn vote(&mut self) -> io::Result<()> {
         self.term += 1;
         self.store.save_vote(&Vote::new(self.term, 1)).await?;
-        say(&format!("voted {}", self.term));
+        report(&format!("voted {}", self.term));
         Ok(())
     }
 
     async fn truncate(&mut self, last: u64) -> io::Result<()> {
         let keep = last - self.rng.random_range(0..20);
         let kept = self.store.try_get_log_entries(keep..=keep).await?[0].log_id;
-        // Only a newer leader overrules entries.
+        // Only a leader of a later term truncates entries.
         self.vote().await?;
-        say(&format!("truncates {}", keep + 1));
+        report(&format!("truncates {}", keep + 1));
         self.store.truncate_after(Some(kept)).await
     }
 
-    /// Writes a snapshot and purges what is in it.
-    async fn let_go(&mut self, upto: u64) -> io::Result<()> {
+    /// Writes a snapshot, and purges the entries that it covers.
+    async fn compact(&mut self, upto: u64) -> io::Result<()> {
         let upto = self.store.try_get_log_entries(upto..=upto).await?[0].log_id;
         snapshot_up_to(&mut self.machine, upto).await?;
-        say(&format!("snapshot {}", upto.index));
-        say(&format!("purges {}", upto.index));
+        report(&format!("snapshot {}", upto.index));
+        report(&format!("purges {}", upto.index));
         self.store.save_committed(Some(upto)).await?;
         self.store.purge(upto).await
     }
 
-    /// Installs a snapshot of a leader that is far ahead, and purges all that there was.
+    /// Installs a snapshot from a leader that is far ahead, and purges the whole log.
     async fn install(&mut self, last: u64) -> io::Result<()> {
         self.vote().await?;
         let last = LogId::new_term_index(self.term, last);
@@ -268,7 +268,7 @@ impl Worker {
         let mut arriving = self.machine.snapshots().take(Some(last), 0).await?;
         arriving.add(body).await?;
         let incoming = arriving.finish().await?;
-        say(&format!("purges {}", last.index));
+        report(&format!("purges {}", last.index));
         let meta = SnapshotMeta {
             last_log_id: Some(last),
             ..SnapshotMeta::default()
@@ -278,7 +278,7 @@ impl Worker {
             length,
         };
         self.machine.install_snapshot(&meta, file).await?;
-        say(&format!("snapshot {}", last.index));
+        report(&format!("snapshot {}", last.index));
         self.store.purge(last).await
     }
 
@@ -295,12 +295,12 @@ impl Worker {
             next += count;
         }
         append(&mut self.store, [sized_entry(term, next)]).await?;
-        say(&format!("appended {term} {first} {next}"));
+        report(&format!("appended {term} {first} {next}"));
         Ok(())
     }
 }
 
-/// Brings the state up to `last`, and writes it down.
+/// Advances the state to `last`, and writes a snapshot.
 pub(super) async fn snapshot_up_to(machine: &mut Machine, last: LogId) -> io::Result<SnapshotFile> {
     let blank = Entry::new_blank(last);
     machine.apply(stream::iter([Ok((blank, None))])).await?;

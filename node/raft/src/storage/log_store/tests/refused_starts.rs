@@ -15,7 +15,7 @@ use crate::types::{LogId, Vote};
 
 const ENTRIES: u64 = 50;
 
-/// A node that voted in term 3, stored entries 0 to 49 and was stopped in order.
+/// Creates a node that voted in term 3, stored entries 0 to 49 and stopped cleanly.
 async fn node_with_a_past(dir: &Path, engine: EngineKind) {
     let mut store = open(&config(dir, engine)).unwrap();
     store.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
@@ -26,7 +26,7 @@ async fn node_with_a_past(dir: &Path, engine: EngineKind) {
     store.stop().await.unwrap();
 }
 
-/// A copy of a stopped node's log, to be put back later: what a restored log or a lost tail looks like.
+/// A copy of a stopped node's log. Putting it back later simulates a restored log or a lost tail.
 struct OldLog {
     log: PathBuf,
     copy: PathBuf,
@@ -114,7 +114,7 @@ async fn a_deleted_log_is_noticed() {
         node_with_a_past(dir.path(), engine).await;
         fs::remove_dir_all(dir.path().join("log")).unwrap();
         assert_eq!(refusal(reopen(dir.path(), engine)), Loss::Everything);
-        // Once refused, always refused: the empty log that the attempt created is no excuse.
+        // The second start must fail too, although the first attempt created an empty log.
         assert_eq!(refusal(reopen(dir.path(), engine)), Loss::Everything);
     }
 }
@@ -165,7 +165,7 @@ async fn a_few_entries_lost_after_a_kill_are_noticed() {
         for index in ENTRIES..ENTRIES + 3 {
             append(&mut store, [entry(3, index, 10)]).await.unwrap();
         }
-        // What a process that is killed now leaves of its guard. Each commit notes what the one before it left.
+        // Save the guard file as a kill would leave it. It may be one commit behind the log.
         fs::copy(path("guard"), path("guard.killed")).unwrap();
         store.stop().await.unwrap();
         fs::rename(path("guard.killed"), path("guard")).unwrap();
@@ -193,7 +193,7 @@ async fn a_lost_tail_is_noticed_and_a_rightful_truncation_is_not() {
         .unwrap();
         store.stop().await.unwrap();
 
-        // A new leader overrules entries that were never committed: the log may end earlier then.
+        // A new leader may truncate uncommitted entries, so a shorter log is valid here.
         let mut store = open(&config(dir.path(), engine)).unwrap();
         store
             .truncate_after(Some(LogId::new_term_index(3, ENTRIES + 4)))
@@ -231,7 +231,7 @@ async fn a_log_without_its_guard_or_with_a_damaged_one_is_refused() {
             Some(StoreError::GuardMissing { .. })
         ));
 
-        // One torn slot is what a crash leaves; the other one still speaks.
+        // A crash can tear one slot. The other slot is then used.
         for slot in [0, 4096] {
             let mut torn = sound.clone();
             torn[slot + 20..slot + 40].fill(0);
@@ -273,7 +273,7 @@ async fn a_directory_follows_the_settings_until_it_is_initialized() {
     let (store, _) = owner(&config);
     store.stop().await.unwrap();
     assert_eq!(identity(&Fs, dir.path()).unwrap(), None);
-    // Whoever mistyped `nodes` corrects it and starts again.
+    // An operator who mistyped `nodes` can correct the setting and start again.
     (config.cluster_id, config.node) = ("corrected".into(), 3);
     let (store, now) = owner(&config);
     assert_eq!(now, ("corrected".to_owned(), 3));
@@ -299,7 +299,7 @@ async fn a_crash_between_the_two_writes_of_a_vote_loses_nothing() {
         let dir = tempfile::tempdir().unwrap();
         node_with_a_past(dir.path(), engine).await;
         let mut guard = Guard::open(&Fs, dir.path()).unwrap().unwrap();
-        guard.update(|promises| promises.vote = Some(vote)).unwrap();
+        guard.update(|record| record.vote = Some(vote)).unwrap();
         let mut store = open(&config(dir.path(), engine)).unwrap();
         assert_eq!(store.read_vote().await.unwrap(), Some(Vote::new(9, 2)));
     }
@@ -312,8 +312,8 @@ async fn a_disk_that_goes_on_under_this_program_is_none_for_those_before() {
         let dir = tempfile::tempdir().unwrap();
         node_with_a_past(dir.path(), engine).await;
         let mut guard = Guard::open(&Fs, dir.path()).unwrap().unwrap();
-        let newest = guard.promises().disk_format;
-        guard.update(|promises| promises.disk_format = 1).unwrap();
+        let newest = guard.record().disk_format;
+        guard.update(|record| record.disk_format = 1).unwrap();
         drop(guard);
         drop(open(&config(dir.path(), engine)).unwrap());
         let found = Guard::peek(&Fs, dir.path()).unwrap().unwrap();

@@ -8,7 +8,7 @@ use super::in_sled;
 use crate::entropy;
 use crate::storage::engine::{EngineError, Head};
 
-/// Format, CRC32C, and then what is noted.
+/// The length of a value's prefix: a format byte and a CRC32C.
 const PREFIX_BYTES: usize = 5;
 const FORMAT: u8 = 1;
 
@@ -19,7 +19,7 @@ const PURGED: &[u8] = b"M|purged";
 const NEEDED: &[u8] = b"M|needed";
 const JOURNAL: &[u8] = b"M|journal";
 
-/// All that is noted, and the slot of the first frame that is needed besides.
+/// Returns the stored metadata, and the slot of the first frame that must be replayed.
 pub(super) fn read(db: &sled::Db) -> Result<(Head, u64), EngineError> {
     let mut head = Head {
         vote: read_message(db, VOTE)?,
@@ -38,7 +38,7 @@ pub(super) fn read(db: &sled::Db) -> Result<(Head, u64), EngineError> {
     Ok((head, needed.unwrap_or_default()))
 }
 
-/// Notes all that is known but where records lie, and from which slot on frames are needed.
+/// Stores the metadata, and `needed`, the slot of the first frame that must be replayed.
 pub(super) fn write(db: &sled::Db, head: &Head, needed: u64) -> Result<(), EngineError> {
     let mut change = sled::Batch::default();
     for key in db.scan_prefix([CATALOGUE]).keys() {
@@ -58,30 +58,30 @@ pub(super) fn write(db: &sled::Db, head: &Head, needed: u64) -> Result<(), Engin
             change.insert(key, seal(&note));
         }
     }
-    db.apply_batch(change).map_err(in_sled("write notes"))
+    db.apply_batch(change).map_err(in_sled("write metadata"))
 }
 
-/// The key of the journal, if there has been one.
+/// The secret that masks the journal's slot numbers, if it has been generated.
 pub(super) fn journal_key(db: &sled::Db) -> Result<Option<u64>, EngineError> {
     read_message(db, JOURNAL)
 }
 
-/// Draws a key for a journal that begins. It has to be durable before anything is written there.
+/// Generates and stores the secret for a new journal. It must be durable before the journal is written.
 pub(super) fn make_journal_key(db: &sled::Db) -> Result<u64, EngineError> {
     let key = u64::from_be_bytes(entropy::bytes());
     db.insert(JOURNAL, seal(&key.encode_to_vec()))
-        .map_err(in_sled("write a note"))?;
+        .map_err(in_sled("write metadata"))?;
     Ok(key)
 }
 
 fn read_message<M: Message + Default>(db: &sled::Db, key: &[u8]) -> Result<Option<M>, EngineError> {
-    let Some(value) = db.get(key).map_err(in_sled("read a note"))? else {
+    let Some(value) = db.get(key).map_err(in_sled("read metadata"))? else {
         return Ok(None);
     };
     let message = M::decode(unseal(&value)?);
-    message
-        .map(Some)
-        .map_err(|error| EngineError::damaged(format!("a note does not decode: {error}")))
+    message.map(Some).map_err(|error| {
+        EngineError::damaged(format!("a metadata value cannot be decoded: {error}"))
+    })
 }
 
 fn seal(body: &[u8]) -> Vec<u8> {
@@ -91,9 +91,9 @@ fn seal(body: &[u8]) -> Vec<u8> {
 fn unseal(value: &[u8]) -> Result<&[u8], EngineError> {
     let (prefix, body) = value
         .split_at_checked(PREFIX_BYTES)
-        .ok_or_else(|| EngineError::damaged("a note is cut short"))?;
+        .ok_or_else(|| EngineError::damaged("a metadata value is truncated"))?;
     if prefix[0] != FORMAT || prefix[1..] != crc32c::crc32c(body).to_be_bytes() {
-        return Err(EngineError::damaged("a note fails its checksum"));
+        return Err(EngineError::damaged("a metadata value fails its checksum"));
     }
     Ok(body)
 }

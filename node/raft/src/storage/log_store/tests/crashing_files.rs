@@ -1,5 +1,5 @@
-//! The machine's files, until the process kills itself at one of their changes: so that every step of writing a snapshot, giving it its name,
-//! installing it and purging the log is met, however short it is.
+//! A file system wrapper that kills the process at a chosen write operation. This lets tests crash in every step of writing,
+//! renaming and installing a snapshot and of purging the log, however short the step is.
 
 use std::io;
 use std::path::Path;
@@ -11,16 +11,16 @@ use rustix::process::{Signal, getpid, kill_process};
 
 use crate::files::{File, Files, Fs, Lock, Metadata, Open};
 
-/// Counts changes down to the one at which the process dies.
+/// Counts down write operations, and kills the process at the last.
 #[derive(Clone, Debug)]
-pub(super) struct Deadly {
+pub(super) struct CrashingFiles {
     left: Arc<AtomicU64>,
-    /// Only files whose path has this in it count.
+    /// Only operations on paths that contain this text are counted.
     place: String,
 }
 
-impl Deadly {
-    /// The variable that says when: `PLACE:NUMBER`. Without it nobody dies.
+impl CrashingFiles {
+    /// The environment variable that sets the crash point, as `PATH_PART:COUNT`. If it is unset, the process does not crash.
     pub(super) const AT: &str = "QUORATE_STORAGE_CHILD_DIES_AT";
 
     pub(super) fn from_env() -> Self {
@@ -32,7 +32,7 @@ impl Deadly {
         }
     }
 
-    /// Whether this change is the last.
+    /// Counts an operation on `path`, and returns whether the process must crash now.
     fn is_last(&self, path: &Path) -> bool {
         path.to_string_lossy().contains(&self.place)
             && self.left.fetch_sub(1, Ordering::SeqCst) == 1
@@ -52,7 +52,7 @@ fn die() -> ! {
     }
 }
 
-impl Files for Deadly {
+impl Files for CrashingFiles {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         Fs.create_dir_all(dir)
     }
@@ -61,10 +61,10 @@ impl Files for Deadly {
         if how == Open::Create {
             self.count(path);
         }
-        Ok(Box::new(DeadlyFile {
+        Ok(Box::new(CrashingFile {
             file: Fs.open(path, how)?,
             path: path.into(),
-            deadly: self.clone(),
+            crashing_files: self.clone(),
         }))
     }
 
@@ -105,20 +105,20 @@ impl Files for Deadly {
 }
 
 #[derive(Debug)]
-struct DeadlyFile {
+struct CrashingFile {
     file: Box<dyn File>,
     path: Box<Path>,
-    deadly: Deadly,
+    crashing_files: CrashingFiles,
 }
 
-impl File for DeadlyFile {
+impl File for CrashingFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buffer, offset)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        if self.deadly.is_last(&self.path) {
-            // In the middle of it.
+        if self.crashing_files.is_last(&self.path) {
+            // Crash halfway through the write.
             self.file.write_all_at(&bytes[..bytes.len() / 2], offset)?;
             die();
         }
@@ -126,7 +126,7 @@ impl File for DeadlyFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.deadly.count(&self.path);
+        self.crashing_files.count(&self.path);
         self.file.set_len(len)
     }
 
@@ -135,7 +135,7 @@ impl File for DeadlyFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.deadly.count(&self.path);
+        self.crashing_files.count(&self.path);
         self.file.sync_data()
     }
 }

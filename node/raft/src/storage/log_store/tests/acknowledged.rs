@@ -4,28 +4,28 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout};
 
-/// What must be there.
+/// The data that workers have reported as durable, which must survive a crash.
 #[derive(Debug, Default)]
-pub(super) struct Said {
+pub(super) struct Acknowledged {
     /// Term by index.
     pub(super) entries: BTreeMap<u64, u64>,
     /// The term of the last vote.
     pub(super) vote: u64,
     /// The last entry of the newest snapshot.
     pub(super) snapshot: u64,
-    /// How much was heard.
+    /// The number of lines read.
     pub(super) lines: u64,
 }
 
-/// The words of one worker, from its start to its end.
-pub(super) struct Words(BufReader<ChildStdout>);
+/// The standard output of one worker process.
+pub(super) struct WorkerOutput(BufReader<ChildStdout>);
 
-impl Words {
+impl WorkerOutput {
     pub(super) fn of(child: &mut Child) -> Self {
         Self(BufReader::new(child.stdout.take().unwrap()))
     }
 
-    /// The next line; `None` when the worker is gone. The last line may be cut; what is not whole was not said.
+    /// The next report, or `None` once the worker has exited. An incomplete last line is ignored.
     fn next(&mut self) -> Option<String> {
         let mut line = String::new();
         while self.0.read_line(&mut line).unwrap() > 0 {
@@ -41,9 +41,9 @@ impl Words {
     }
 }
 
-impl Said {
-    /// Takes in what a worker says until it has said `lines` or is gone. Gives why it stopped, if it did so by itself.
-    pub(super) fn hear(&mut self, words: &mut Words, lines: u64) -> Option<String> {
+impl Acknowledged {
+    /// Records up to `lines` reports, or fewer if the worker exits. Returns the worker's error if it stopped by itself.
+    pub(super) fn read_reports(&mut self, words: &mut WorkerOutput, lines: u64) -> Option<String> {
         for _ in 0..lines {
             let line = words.next()?;
             if let Some(why) = line.strip_prefix("stopped ") {
@@ -55,9 +55,9 @@ impl Said {
         None
     }
 
-    /// Takes in the last words of a worker whose disk has failed. What it took away may be gone; what it still promises was said too late to count: a
-    /// sync that is under way while the power goes may end well and have kept nothing.
-    pub(super) fn hear_out(&mut self, words: &mut Words) -> Option<String> {
+    /// Reads the remaining reports after a power cut. Truncations and purges are recorded, because that data may be gone. New
+    /// acknowledgements are ignored, because an fsync during the cut may succeed without saving anything.
+    pub(super) fn read_after_power_cut(&mut self, words: &mut WorkerOutput) -> Option<String> {
         while let Some(line) = words.next() {
             if let Some(why) = line.strip_prefix("stopped ") {
                 return Some(why.to_owned());
@@ -72,7 +72,7 @@ impl Said {
         let what = words.next().unwrap();
         let numbers: Vec<u64> = words.map(|word| word.parse().unwrap()).collect();
         match (what, numbers.as_slice()) {
-            // Said before it is done: from now on these may be there or not.
+            // Removals are reported in advance, so from now on these entries may or may not exist.
             ("truncates", [from]) => drop(self.entries.split_off(from)),
             ("purges", [upto]) => self.entries = self.entries.split_off(&(upto + 1)),
             ("appended" | "voted" | "snapshot", _) if !counts => {}
