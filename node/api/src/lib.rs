@@ -1,6 +1,6 @@
-//! The whole API under one name. The handlers are in the crates under `node/services`; start with `quorate-services`.
+//! Re-exports the whole API from one crate. The handlers are in the crates under `node/services`; start with `quorate-services`.
 //!
-//! The modules below add the paths under which releases had items that have since moved.
+//! The modules below keep the paths of earlier releases working for items that have since moved.
 #![expect(missing_docs, reason = "the items are documented where they are now")]
 
 pub use quorate_services::*;

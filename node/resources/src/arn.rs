@@ -1,4 +1,5 @@
-//! Amazon Resource Names: printed in the long form only; names, ids and ARNs all accepted where ECS accepts them.
+//! Formats and parses Amazon Resource Names. ARNs are always printed in the long form. The parsers accept names, ids and ARNs
+//! wherever ECS does.
 
 use std::fmt;
 
@@ -9,7 +10,7 @@ use crate::ids::{
     ServiceKey, ServiceName, TaskId, TaskSetKey,
 };
 
-/// Where ARNs say that things are. Configuration, the same on every node; never part of the state.
+/// The region and account in ARNs. They are configuration, identical on every node, and never part of the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArnScope {
     /// A region that looks real (`us-east-1`): clients check its pattern.
@@ -18,7 +19,7 @@ pub struct ArnScope {
     pub account: String,
 }
 
-/// A reference that a client gave and that names nothing we could have.
+/// Why a client's name, id or ARN cannot refer to a resource of this deployment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     /// Neither a name, an id nor an ARN of the wanted kind.
@@ -121,7 +122,7 @@ impl ArnScope {
         self.arn(format_args!("task-set/{key}"))
     }
 
-    /// The part behind `arn:aws:ecs:REGION:ACCOUNT:KIND/`, or the whole text where it is no ARN.
+    /// The part after `arn:aws:ecs:REGION:ACCOUNT:KIND/`, or the whole text if it is not an ARN. The flag says whether it was an ARN.
     fn resource<'a>(&self, text: &'a str, kind: &str) -> Result<(&'a str, bool), ReferenceError> {
         let Some(rest) = text.strip_prefix("arn:") else {
             return Ok((text, false));
@@ -169,7 +170,7 @@ impl ArnScope {
         self.scoped(text, "container-instance")
     }
 
-    /// A service by name or ARN; the cluster where it was an ARN.
+    /// Parses a service's name or ARN. An ARN also gives the cluster.
     pub fn parse_service(&self, text: &str) -> Result<Scoped<ServiceName>, ReferenceError> {
         self.scoped(text, "service")
     }
@@ -191,7 +192,7 @@ impl ArnScope {
         self.numbered(text, "service-revision")
     }
 
-    /// A task set of `service` by id or ARN; the ARN may be of another service's.
+    /// Parses a task set's id or ARN. An id refers to a task set of `service`, while an ARN may name another service.
     pub fn parse_task_set(
         &self,
         text: &str,

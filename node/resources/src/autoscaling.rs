@@ -9,7 +9,7 @@ named_enum!(AdjustmentType { Change = "ChangeInCapacity", Percent = "PercentChan
 named_enum!(ActivityStatus { InProgress = "InProgress", Successful = "Successful", Overridden = "Overridden", Failed = "Failed" });
 
 pascal_case! {
-    /// The members by which everything names its target.
+    /// The members that identify a scalable target.
     pub struct TargetName {
         pub service_namespace: String,
         pub resource_id: String,
@@ -113,7 +113,7 @@ pascal_case! {
         pub max_capacity: Option<i64>,
     }
 
-    /// A part of its target's row.
+    /// A scaling activity, stored as a part of its target's row.
     pub struct Activity {
         #[serde(flatten)]
         pub target: TargetName,

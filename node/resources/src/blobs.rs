@@ -13,32 +13,34 @@ use crate::ids::NodeId;
 #[serde(try_from = "String")]
 pub struct Digest(String);
 
-/// A text that is no [`Digest`].
+/// The error for text that is not a valid [`Digest`].
 #[derive(Debug, thiserror::Error)]
-#[error("a digest is sha256: and 64, or sha512: and 128, lower-case hex digits")]
+#[error(
+    "a digest must be sha256: followed by 64 lower-case hex digits, or sha512: followed by 128"
+)]
 pub struct InvalidDigest;
 
 impl Digest {
-    /// The length of the hash says which algorithm made it.
+    /// Builds a digest from a raw hash. The hash's length determines the algorithm.
     #[must_use]
     pub fn from_hash(hash: &[u8]) -> Self {
         let hex: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         Self(format!("sha{}:{hex}", hash.len() * 8))
     }
 
-    /// With its algorithm.
+    /// The digest as text, including the algorithm prefix.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Otherwise it is SHA-512.
+    /// Whether the algorithm is SHA-256, and not SHA-512.
     #[must_use]
     pub fn is_sha256(&self) -> bool {
         self.0.starts_with("sha256")
     }
 
-    /// It has no colon, which some file systems refuse.
+    /// The digest as a file name. It has no colon, because some file systems reject colons.
     #[must_use]
     pub fn file_name(&self) -> String {
         self.0.replace(':', "-")
@@ -79,7 +81,7 @@ impl fmt::Display for Digest {
     }
 }
 
-/// Its id is its digest. It is kept for as long as another row refers to it.
+/// A blob's record. The row's id is the digest. The blob is kept as long as another row refers to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob {
     /// In bytes.

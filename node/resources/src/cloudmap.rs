@@ -13,7 +13,8 @@ named_enum!(NamespaceType { DnsPrivate = "DNS_PRIVATE", Http = "HTTP" });
 
 /// With the value `true`, a service's A record is an address that outlives its instances.
 pub const STABLE_ADDRESS_TAG: &str = "quorate:stable-address";
-/// Followed by a further DNS name of a service. The value lists the security groups whose tasks resolve it.
+/// The prefix of a tag key that gives a service another DNS name. The tag's value lists the security groups whose tasks can
+/// resolve the name.
 pub const ALIAS_TAG_PREFIX: &str = "quorate:alias:";
 pub const IPV4_ATTRIBUTE: &str = "AWS_INSTANCE_IPV4";
 pub const PORT_ATTRIBUTE: &str = "AWS_INSTANCE_PORT";
@@ -64,7 +65,7 @@ pascal_case! {
         pub health_check_custom_config: Option<CustomHealthCheck>,
         /// Set while it has [`STABLE_ADDRESS_TAG`].
         pub stable_address: Option<std::net::Ipv4Addr>,
-        /// From the tags with [`ALIAS_TAG_PREFIX`]: each a name, a space and a security group.
+        /// Derived from the [`ALIAS_TAG_PREFIX`] tags. Each entry is a name and a security group, separated by a space.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub aliases: Vec<String>,
     }
@@ -85,7 +86,7 @@ pascal_case! {
         pub failure_threshold: Option<i64>,
     }
 
-    /// One of `RegisterInstance`. The id of its row is `SERVICE/INSTANCE`.
+    /// An instance that `RegisterInstance` created. The row's id is `SERVICE/INSTANCE`.
     pub struct Instance {
         pub id: String,
         pub attributes: BTreeMap<String, String>,
@@ -112,7 +113,7 @@ pub struct OperationTargets {
 }
 
 impl Namespace {
-    /// The domain that DNS serves for it.
+    /// The DNS domain of the namespace, if it has one.
     pub fn zone(&self) -> Option<String> {
         (self.r#type == NamespaceType::DnsPrivate).then(|| self.name.to_lowercase())
     }

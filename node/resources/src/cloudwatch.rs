@@ -13,7 +13,7 @@ named_enum!(Comparison {
 });
 
 pascal_case! {
-    /// Its id is its name.
+    /// A metric alarm. The row's id is the alarm's name.
     pub struct Alarm {
         pub alarm_name: String,
         pub alarm_arn: String,
@@ -27,7 +27,7 @@ pascal_case! {
         pub period: i64,
         #[serde(flatten)]
         pub condition: AlarmCondition,
-        /// It concerns only percentiles, and Terraform sends it back.
+        /// Applies only to percentiles. It is stored because Terraform sends it back.
         pub evaluate_low_sample_count_percentile: Option<String>,
         pub actions_enabled: bool,
         #[serde(rename = "OKActions")]
@@ -46,7 +46,7 @@ pascal_case! {
         pub treat_missing_data: Option<MissingData>,
     }
 
-    /// What an update of the alarm keeps.
+    /// An alarm's state and history, which survive an update of its settings.
     pub struct AlarmStatus {
         pub state_value: AlarmState,
         pub state_reason: String,
@@ -83,7 +83,7 @@ impl Alarm {
         .flatten()
     }
 
-    /// The ARNs of the enabled actions of its state.
+    /// The ARNs of the enabled actions for the alarm's current state.
     pub fn current_actions(&self) -> &[String] {
         match self.status.state_value {
             _ if !self.actions_enabled => &[],

@@ -1,4 +1,4 @@
-//! The facts that a copy of a sticky volume carries on its machine.
+//! The mark that an agent stores beside each copy of a sticky volume.
 //!
 //! The replicated state can be older than the disks, after a restore. So each decision about which copy is current has an epoch, which works as a
 //! fencing token: an agent stores the newest decision beside the copy, and ignores any older one.
@@ -13,7 +13,7 @@ pub const CAPABILITY: &str = "quorate.capability.volume-marks";
 pub struct CopyMark {
     /// The epoch of the newest decision about the copy; 0 if there was none.
     pub epoch: u64,
-    /// That decision replaced the copy with another copy.
+    /// Whether the newest decision replaced this copy with another copy.
     pub is_superseded: bool,
     /// A container has been given the copy.
     pub is_written: bool,

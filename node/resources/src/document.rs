@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// A JSON object as its author wrote it, members in the order of their names. Cheap to clone.
+/// A JSON object as text, with its members sorted by name. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Document(Arc<str>);
@@ -22,13 +22,13 @@ impl Document {
         )
     }
 
-    /// A struct, without its `null` members.
+    /// Serializes a struct, omitting its `null` members.
     #[must_use]
     pub fn of(value: &impl Serialize) -> Self {
         Self::new(&object(value))
     }
 
-    /// The document as a type.
+    /// Deserializes the document.
     pub fn read<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
         serde_json::from_str(&self.0)
     }
@@ -39,7 +39,7 @@ impl Document {
         &self.0
     }
 
-    /// The object again.
+    /// Parses the document into a map.
     #[must_use]
     pub fn object(&self) -> Map<String, Value> {
         serde_json::from_str(&self.0).expect("made from an object in new()")
@@ -60,7 +60,7 @@ pub fn without_nulls(value: &impl Serialize) -> Value {
     value
 }
 
-/// The same, of a struct.
+/// A struct as a JSON object, without its `null` members.
 pub fn object(value: &impl Serialize) -> Map<String, Value> {
     match without_nulls(value) {
         Value::Object(members) => members,

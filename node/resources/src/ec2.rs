@@ -60,7 +60,7 @@ pascal_case! {
     pub struct Subnet {
         pub subnet_id: String,
         pub vpc_id: String,
-        /// Nominal: it selects tasks in security group rules, and no address is taken from it.
+        /// The range only selects tasks in security group rules. No address is allocated from it.
         pub cidr_block: Ipv4Net,
         pub availability_zone: String,
         pub availability_zone_id: String,
@@ -73,7 +73,7 @@ pascal_case! {
         pub enable_dns64: bool,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub ipv6_cidr_block_association_set: Vec<Ipv6Association>,
-        /// Absent for its VPC's default ACL.
+        /// `None` if the subnet uses its VPC's default ACL.
         pub network_acl_id: Option<String>,
         pub ipv6_native: bool,
         pub private_dns_name_options_on_launch: PrivateDnsNameOptions,
@@ -253,7 +253,7 @@ pascal_case! {
         pub route_table_ids: Vec<String>,
         pub subnet_ids: Vec<String>,
         pub groups: Vec<EndpointGroup>,
-        /// Stacks read the first. It does not resolve.
+        /// Infrastructure stacks read the first entry. Its name does not resolve.
         pub dns_entries: Vec<DnsEntry>,
     }
 

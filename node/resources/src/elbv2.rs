@@ -36,7 +36,7 @@ pascal_case! {
         pub availability_zones: Vec<Zone>,
         pub security_groups: Vec<String>,
         pub enforce_security_group_inbound_rules_on_private_link_traffic: Option<String>,
-        /// A copy of the tag, which proxies do not get.
+        /// A copy of the tag `quorate:floating-address`, because proxies do not receive tags.
         pub floating_address: Option<Ipv4Addr>,
         /// A copy of the tag [`HOSTNAMES_TAG`](crate::shared_ports::HOSTNAMES_TAG).
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -52,7 +52,7 @@ pascal_case! {
         pub load_balancer_addresses: Vec<Empty>,
     }
 
-    /// Its id starts with that of its balancer.
+    /// A listener. The row's id starts with its load balancer's id.
     pub struct Listener {
         pub listener_arn: String,
         pub load_balancer_arn: String,
@@ -67,14 +67,14 @@ pascal_case! {
         pub ssl_policy: Option<String>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub alpn_policy: Vec<String>,
-        /// The log index at which it got its port. See [`precedence`](crate::shared_ports::precedence).
+        /// The log index at which the listener got its port. See [`precedence`](crate::shared_ports::precedence).
         pub created_at: u64,
-        /// The port of each ingress instance's gateway to which its balancer's stable address is translated.
+        /// Traffic to the balancer's stable address is translated to this port on each ingress instance's gateway.
         pub gateway_port: Option<u16>,
-        /// Another balancer had its port on the ingress instances, so it does not listen there.
+        /// Whether the listener is served only on the task network, because another balancer had its port on the ingress instances.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub is_private: bool,
-        /// From [`ADDRESS_TAG`].
+        /// The address from the tag [`ADDRESS_TAG`].
         pub bind_address: Option<Ipv4Addr>,
         pub attributes: Attributes,
     }
@@ -83,7 +83,7 @@ pascal_case! {
         pub certificate_arn: String,
     }
 
-    /// Its id starts with that of its listener.
+    /// A listener rule. The row's id starts with its listener's id.
     pub struct Rule {
         pub rule_arn: String,
         pub priority: String,
@@ -165,7 +165,7 @@ pascal_case! {
         pub attributes: Attributes,
     }
 
-    /// A stored one has exactly one member.
+    /// The status codes that pass a health check. A stored matcher has exactly one member set.
     pub struct Matcher {
         pub http_code: Option<String>,
         pub grpc_code: Option<String>,
@@ -192,7 +192,7 @@ pub enum ActionKind {
     },
 }
 
-/// `values` repeats those of the configuration, as AWS shows both forms.
+/// A rule's condition. `values` duplicates the values of the nested configuration, because AWS returns both forms.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(
     tag = "Field",
@@ -249,7 +249,7 @@ impl Protocol {
         matches!(self, Self::Https | Self::Tls)
     }
 
-    /// For each of its sockets, whether that is UDP.
+    /// One entry for each socket that the protocol needs: true for UDP, false for TCP.
     pub fn transports(self) -> &'static [bool] {
         match self {
             Self::Udp => &[true],
@@ -288,7 +288,7 @@ pub const TLS12_CIPHERS: [(u16, &str); 6] = [
     (0xcca8, "ECDHE-RSA-CHACHA20-POLY1305"),
 ];
 
-/// Every other policy gets TLS 1.2 and 1.3.
+/// Whether the policy allows only TLS 1.3. All other policies get TLS 1.2 and 1.3.
 pub fn is_tls13_only(policy: &str) -> bool {
     policy.contains("TLS13-1-3")
 }
@@ -299,5 +299,5 @@ pub const ADDRESS_TAG: &str = "quorate:address";
 pub const URL_TAG: &str = "quorate:url";
 /// The balancer of Express services and of `quorate service expose`. Its subdomains resolve as its name does.
 pub const SHARED_BALANCER: &str = "quorate";
-/// What it answers for other names.
+/// The shared balancer's response to a host name that no service has.
 pub const NOT_EXPOSED: &str = "No service is exposed under this name.\n";

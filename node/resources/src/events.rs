@@ -18,7 +18,7 @@ pascal_case! {
         pub start_date: Option<f64>,
         pub end_date: Option<f64>,
         pub flexible_time_window: FlexibleTimeWindow,
-        /// Only shown.
+        /// Only stored and returned.
         pub kms_key_arn: Option<String>,
         pub action_after_completion: String,
         pub target: Target,
@@ -43,10 +43,10 @@ pascal_case! {
         pub role_arn: Option<String>,
     }
 
-    /// Of a schedule or a rule. Clients compare it with what they sent, so an empty member stays distinct from an absent one.
+    /// The target of a schedule or a rule. Clients compare it with what they sent, so an empty member stays distinct from an absent one.
     #[derive(Default)]
     pub struct Target {
-        /// Only a rule's has one.
+        /// Set only for a rule's target.
         pub id: Option<String>,
         pub arn: String,
         pub role_arn: Option<String>,
@@ -75,7 +75,8 @@ pascal_case! {
         pub task_definition_arn: String,
         pub task_count: Option<i64>,
         pub launch_type: Option<String>,
-        /// A rule's have `Key` and `Value`. A schedule's is any map: Terraform sends `key` and `value`, others the tag itself.
+        /// In a rule, each tag has `Key` and `Value`. In a schedule, a tag is any map: Terraform sends `key` and `value`, and
+        /// other clients send the tag as the map's entry.
         pub tags: Option<Vec<BTreeMap<String, String>>>,
         /// Passed on to RunTask, which validates them.
         #[serde(flatten)]
@@ -105,11 +106,11 @@ pascal_case! {
         pub name: String,
         pub connection_arn: String,
         pub description: Option<String>,
-        /// Only shown.
+        /// Only stored and returned.
         pub kms_key_identifier: Option<String>,
         pub connection_state: String,
         pub authorization_type: String,
-        /// Without secrets.
+        /// The authorization parameters, with the secrets removed.
         pub auth_parameters: AuthParameters,
         pub creation_time: f64,
         pub last_modified_time: f64,

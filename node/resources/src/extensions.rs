@@ -1,26 +1,27 @@
-//! What Compose asks of a container and ECS has no member for. It is JSON in one Docker label, so a definition stays one that ECS's clients can copy.
+//! Container options that Compose needs and ECS lacks. They are stored as JSON in one Docker label, so ECS clients can still copy
+//! the task definition.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The container's label.
+/// The Docker label that holds the options.
 pub const LABEL: &str = "quorate.options";
-/// The attribute of an agent that applies it, and [`SEED_LABEL`].
+/// The attribute of an agent that supports [`LABEL`] and [`SEED_LABEL`].
 pub const CAPABILITY: &str = "quorate.capability.extensions";
-/// On a Docker volume: an image in the cluster's registry, by digest. A new volume gets the directory [`SEED_ROOT`] of its one layer.
+/// A label on a Docker volume. It names, by digest, a single-layer image in the cluster's registry. A new volume is filled from that image.
 pub const SEED_LABEL: &str = "quorate.seed";
-/// See [`SEED_LABEL`].
+/// The directory of the seed image that is copied into a new volume; see [`SEED_LABEL`].
 pub const SEED_ROOT: &str = "volume";
-/// On a sticky volume, with the value `many`: the task may write beside others.
+/// A label on a sticky volume. With the value `many`, several tasks may write to the volume at once.
 pub const WRITERS_LABEL: &str = "quorate.writers";
-/// On a container, with any value: it is not created while its image declares a volume on which nothing is mounted.
+/// A container label with any value. The container is not created if its image declares a volume that has no mount.
 pub const REQUIRE_MOUNTS_LABEL: &str = "quorate.require-mounts";
-/// On any container of a task, with the value `false`: the agent does not restart the task while it reaches no leader.
+/// A label on any container of a task. With the value `false`, the agent does not restart the task while it cannot reach a leader.
 pub const OFFLINE_RESTART_LABEL: &str = "quorate.offline-restart";
-/// Ends the name of a sticky volume that only keeps services on one instance.
+/// The name suffix of a sticky volume whose only purpose is to keep services on one instance.
 pub const COLOCATION_SUFFIX: &str = "_quorate-colocation";
-/// The ports that a service with [`Extensions::optional_ports`] can publish.
+/// The maximum number of ports that a service with [`Extensions::optional_ports`] can publish.
 pub const PORTS_MAX: usize = 128;
 
 /// Declares a struct whose members are left out of JSON when they have their default.
@@ -40,30 +41,30 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 sparse! {
-    /// The value of [`LABEL`]. It can get no further member, because released nodes and agents ignore the whole label if they do not know a member.
-    /// A new option needs a label of its own.
+    /// The value of [`LABEL`]. Never add a member: released nodes and agents ignore the whole label if it has an unknown member.
+    /// A new option needs its own label.
     Extensions {
-        /// A service's task that exits with 0 within so many seconds lowers the desired count, and is not replaced.
+        /// A service's task that exits with code 0 within this many seconds lowers the desired count, and is not replaced.
         completes_within: u32,
         /// A target group decides the health of a deployment's tasks only if an earlier task is healthy in it.
         optional_ports: bool,
-        /// The image's `HEALTHCHECK` is the container's.
+        /// Whether the container uses the image's `HEALTHCHECK`.
         image_health_check: bool,
-        /// In place of those of the health check.
+        /// Overrides the timing of the health check.
         health_timing: HealthTiming,
         /// The image's entry point and command are dropped.
         clears_entry_point: bool,
-        /// In place of the image's.
+        /// Overrides the image's stop signal.
         stop_signal: String,
         /// Further groups of the container's user.
         group_add: Vec<String>,
-        /// The most processes.
+        /// The maximum number of processes.
         pids_limit: Option<i64>,
         /// By `containerPath`, the part of the volume that is mounted.
         sub_paths: BTreeMap<String, String>,
-        /// By the path of a secret's file.
+        /// The permissions of secret files, by path.
         file_modes: BTreeMap<String, FileMode>,
-        /// They give the task its own address.
+        /// Host names that resolve to the task's own address.
         own_names: Vec<String>,
         /// The DNS server also answers at 127.0.0.11, as Docker's does.
         docker_dns: bool,
@@ -71,15 +72,15 @@ sparse! {
 }
 
 sparse! {
-    /// Without ECS's ranges.
+    /// The timing of a health check, without ECS's limits on the values.
     HealthTiming {
-        /// Between two checks.
+        /// The time between two checks.
         interval_ms: Option<u32>,
-        /// Of one check.
+        /// The timeout of one check.
         timeout_ms: Option<u32>,
-        /// In which failures do not count.
+        /// The initial period in which failures do not count.
         start_period_ms: Option<u32>,
-        /// The failures in a row that make it unhealthy.
+        /// The number of consecutive failures that make the container unhealthy.
         retries: Option<u32>,
     }
 }
@@ -87,7 +88,7 @@ sparse! {
 sparse! {
     /// The permissions and the owner of a file.
     FileMode {
-        /// The bits of 0o777 count.
+        /// The permission bits. Only the bits in 0o777 are used.
         mode: u32,
         /// The user.
         uid: u32,
@@ -97,7 +98,8 @@ sparse! {
 }
 
 impl Extensions {
-    /// Registration refuses a label that does not parse. One from before that has no effect.
+    /// Reads the options from a container's labels. Registration rejects an invalid label. An invalid label that predates this
+    /// check is ignored.
     #[must_use]
     pub fn of(labels: &BTreeMap<String, String>) -> Self {
         Self::parse(labels.get(LABEL).map(String::as_str))

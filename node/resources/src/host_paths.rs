@@ -1,4 +1,4 @@
-//! Tells the paths of a machine that can hold an application's data from those that every machine provides.
+//! Distinguishes the system paths that every machine has from paths that can hold an application's data.
 
 use std::path::Path;
 

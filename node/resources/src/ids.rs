@@ -1,4 +1,4 @@
-//! Typed ids. A task id cannot be taken for an instance id; each is printed and parsed in one place, here.
+//! Typed ids, so that a task id cannot be mistaken for an instance id. All ids are formatted and parsed here.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A text that is not the id it was said to be.
+/// The error for text that is not a valid id of the expected type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {wanted}")]
 pub struct IdError {
@@ -26,7 +26,7 @@ impl IdError {
     }
 }
 
-/// Ids that are numbers inside and hexadecimal text outside: `$digits` digits after `$prefix`.
+/// Defines an id that is stored as a number, and written as `$prefix` followed by `$digits` hexadecimal digits.
 macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident, $prefix:literal, $digits:literal, $wanted:literal) => {
         $(#[$doc])*
@@ -91,7 +91,7 @@ macro_rules! hex_id {
     };
 }
 
-/// Reads the 16 bytes that an id is in its binary form.
+/// Deserializes the 16-byte binary form of an id.
 struct SixteenBytes;
 
 impl de::Visitor<'_> for SixteenBytes {
@@ -122,7 +122,7 @@ hex_id! {
     ContainerId, "", 32, "a container id of 32 hexadecimal digits"
 }
 hex_id! {
-    /// One intended change, however often it is tried: equal ids are applied once.
+    /// The idempotency key of a write. Retries use the same id, and the write is applied only once.
     RequestId, "", 32, "a request id of 32 hexadecimal digits"
 }
 hex_id! {
@@ -130,7 +130,7 @@ hex_id! {
     SessionId, "", 32, "a session id of 32 hexadecimal digits"
 }
 hex_id! {
-    /// One disk of one node: made when its store is made, never again.
+    /// Identifies a node's store on disk. It is generated once, when the store is created.
     StoreId, "", 32, "a store id of 32 hexadecimal digits"
 }
 
@@ -153,7 +153,8 @@ macro_rules! name_id {
         #[serde(transparent)]
         pub struct $name(Arc<str>);
 
-        /// As their texts. Most that are compared are clones of one name, which shows without a look at the text: indexes begin with names.
+        /// Names compare as strings. Index keys begin with names, so most comparisons are between clones of one name, which a
+        /// pointer check detects.
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> Ordering {
                 if Arc::ptr_eq(&self.0, &other.0) {
@@ -233,9 +234,9 @@ name_id! {
 }
 
 impl ProviderName {
-    /// ECS's own: it is there without being made, and is never deleted.
+    /// ECS's built-in provider, which always exists.
     pub const FARGATE: &str = "FARGATE";
-    /// The other one.
+    /// ECS's built-in provider for spot capacity, which always exists.
     pub const FARGATE_SPOT: &str = "FARGATE_SPOT";
 
     /// The provider that launch type FARGATE is served by.
@@ -244,7 +245,7 @@ impl ProviderName {
         Self(Self::FARGATE.into())
     }
 
-    /// Whether it is ECS's own.
+    /// Whether this is one of ECS's built-in providers.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
         [Self::FARGATE, Self::FARGATE_SPOT].contains(&self.as_str())
@@ -282,10 +283,10 @@ impl fmt::Display for ServiceKey {
 pub struct DeploymentId(pub u64);
 
 impl DeploymentId {
-    /// The lowest number: nineteen digits, as ECS's have.
+    /// The lowest id. It has nineteen digits, like ECS's ids.
     const MIN: u64 = 1_000_000_000_000_000_000;
 
-    /// The deployment that a request makes, however often it is tried.
+    /// Derives the id from a request id, so that a retry creates the same deployment.
     #[must_use]
     pub const fn of(request: RequestId) -> Self {
         Self(Self::MIN + (request.0 as u64) % (8 * Self::MIN))
@@ -314,7 +315,7 @@ impl FromStr for DeploymentId {
 pub struct TaskSetKey {
     /// Its service.
     pub service: ServiceKey,
-    /// Numbered as deployments are.
+    /// Task sets use the same kind of id as deployments.
     pub id: DeploymentId,
 }
 

@@ -1,7 +1,12 @@
 //! The values that the core, the API and the data plane share: ids, ARNs, time, and the types of the generic table's rows.
 //!
-//! A row has one type, for its writer and all its readers. The serde names are the stored format and, for load balancers, what proxies receive, so
-//! none is ever renamed. They are AWS's member names, which its API reference documents. A member that AWS lacks is left out of responses.
+//! The *generic table* is the key-value part of the replicated state. Each kind of row has one type, which its writer and all its
+//! readers use. Never rename a serde name: the names are the stored format and, for load balancers, the format that proxies
+//! receive.
+//!
+//! The names are AWS's member names, which AWS's API reference documents. A member that AWS lacks is left out of responses.
+//!
+//! Start with `ids.rs` and the trait [`Resource`].
 
 /// An enumeration that is stored and shown as one of AWS's names.
 macro_rules! named_enum {
@@ -100,7 +105,7 @@ pub struct Empty {}
 /// Starts a round of `quorate network check`.
 #[derive(Default, Serialize, Deserialize)]
 pub struct NetworkCheck {
-    /// A log index.
+    /// The round's number, which is a log index.
     pub round: u64,
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::elbv2::{Condition, Listener, LoadBalancer, Rule};
 
-/// Further names of a balancer, separated by spaces.
+/// The tag that lists a balancer's additional host names, separated by spaces.
 pub const HOSTNAMES_TAG: &str = "quorate:hostnames";
 
 /// Why a name leads to a balancer, strongest first.
@@ -27,10 +27,10 @@ impl NameSource {
     }
 }
 
-/// By the DNS name of a balancer, the names of the records that lead to it.
+/// Maps a balancer's DNS name to the names of the records that point to it.
 pub type RecordNames = BTreeMap<String, Vec<(NameSource, String)>>;
 
-/// A name that leads to a balancer. Of those that match a request, the least decides.
+/// A host name that routes to a balancer. If several names match a request, the first in sort order wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostName {
     /// The length of a pattern with wildcards. An exact name has none, and so comes first.
@@ -50,8 +50,10 @@ impl HostName {
     }
 }
 
-/// Whether a listener's rules and certificates name its balancer on a port with or without TLS. A listener that only redirects to HTTPS has no
-/// names of its own, but a name that is served only in plain HTTP has no certificate.
+/// Whether a listener's rules and certificates supply host names for its balancer on a port with or without TLS.
+///
+/// A listener that only redirects to HTTPS has no names of its own, so plain ports use the names of all listeners. TLS ports do
+/// not, because a name that is served only over plain HTTP has no certificate.
 pub fn gives_names(listener: &Listener, is_port_tls: bool) -> bool {
     listener.protocol.has_tls() || !is_port_tls
 }
@@ -95,12 +97,12 @@ pub fn host_names<'a>(
         .collect()
 }
 
-/// Whether it listens on the addresses that all balancers share.
+/// Whether the listener uses the ingress instances' addresses, which all balancers share.
 pub fn is_on_instances(balancer: &LoadBalancer, listener: &Listener) -> bool {
     balancer.floating_address.is_none() && !listener.is_private
 }
 
-/// Whether both want the same socket.
+/// Whether two listeners need the same socket.
 pub fn overlap(one: &Listener, other: &Listener) -> bool {
     one.port == other.port
         && one
@@ -110,12 +112,13 @@ pub fn overlap(one: &Listener, other: &Listener) -> bool {
             .any(|it| other.protocol.transports().contains(it))
 }
 
-/// Whether their clients can be told apart on one socket.
+/// Whether two listeners can share a socket, which requires that their clients can be told apart.
 pub fn can_share(one: &Listener, other: &Listener) -> bool {
     one.protocol == other.protocol && one.protocol.is_http()
 }
 
-/// The listener with the least value gets unknown names, and names that two have. So a new balancer takes nothing from a public one that runs.
+/// The sort key of listeners on a shared port. The first listener receives unknown and ambiguous host names. So a new balancer
+/// takes no traffic from a running public balancer.
 pub fn precedence<'a>(balancer: &LoadBalancer, listener: &'a Listener) -> (bool, u64, &'a str) {
     (
         balancer.stable_address.is_some(),

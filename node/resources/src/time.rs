@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 pub struct Millis(pub u64);
 
 impl Millis {
-    /// This time plus a span in milliseconds; the end of time at most.
+    /// Adds a span in milliseconds, saturating at the maximum.
     #[must_use]
     pub fn plus_ms(self, span_ms: u64) -> Self {
         Self(self.0.saturating_add(span_ms))
     }
 
-    /// This time minus a span in milliseconds; the epoch at least.
+    /// Subtracts a span in milliseconds, saturating at the epoch.
     #[must_use]
     pub fn minus_ms(self, span_ms: u64) -> Self {
         Self(self.0.saturating_sub(span_ms))

@@ -1,7 +1,10 @@
 //! The API's responses as Rust types, for the CLI and the console.
 //!
-//! Those of AWS's operations are generated from the services' models, with the members that `members.toml` lists. Those of Quorate's own operations,
-//! in [`admin`], are also what their handlers return. A member that a response lacks has its default, so older nodes' responses can be read too.
+//! The types for AWS's operations are generated from the services' models, with the members that `members.toml` lists. The types
+//! for Quorate's own operations are in [`admin`], and the handlers return them too. A missing member gets its default value, so
+//! the responses of older nodes can be read.
+//!
+//! Start with [`read`].
 
 #![expect(missing_docs, reason = "the API's reference documents the members")]
 
@@ -16,10 +19,10 @@ use serde_json::Value;
 
 pub use self::aws::*;
 
-/// Reads a response. `null`, for it or for a member, counts as absent.
+/// Deserializes a response. A `null` response or member is treated as absent.
 ///
 /// # Errors
-/// If a member has another type.
+/// Fails if a member has an unexpected type.
 pub fn read<T: DeserializeOwned + Default>(mut json: Value) -> serde_json::Result<T> {
     if json.is_null() {
         return Ok(T::default());
@@ -51,7 +54,7 @@ pub struct WithJson<T> {
 
 impl<T: DeserializeOwned + Default> WithJson<T> {
     /// # Errors
-    /// As [`read`].
+    /// Deserializes `json` like [`read`], and keeps the original.
     pub fn new(json: Value) -> serde_json::Result<Self> {
         Ok(Self {
             value: read(json.clone())?,

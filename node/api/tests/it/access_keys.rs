@@ -1,4 +1,4 @@
-//! Access keys: told once, listed without their secrets, never fewer than somebody can call with.
+//! Tests access keys: a secret is returned only once, lists omit secrets, and the last usable key cannot be removed.
 
 use super::*;
 
@@ -55,7 +55,7 @@ fn what_can_not_be_is_refused_and_says_what_to_do() {
     }
     let last = json!({"accessKeyId": only, "status": "Inactive"});
     let (kind, message) = refused(&mut api, "UpdateAccessKey", last);
-    assert!(kind == Refused::ResourceInUse && message.contains("make another one first"));
+    assert!(kind == Refused::ResourceInUse && message.contains("create another key first"));
     let (kind, _) = refused(&mut api, "DeleteAccessKey", json!({ "accessKeyId": only }));
     assert_eq!(kind, Refused::ResourceInUse);
     let odd = json!({"accessKeyId": only, "status": "Off"});
@@ -66,7 +66,7 @@ fn what_can_not_be_is_refused_and_says_what_to_do() {
     create(&mut api, "ci");
     let (kind, message) = refused(&mut api, "CreateAccessKey", json!({"userName": "ci"}));
     assert!(kind == Refused::LimitExceeded && message.contains("delete one first"));
-    // Where the settings of the node hold a key, nobody is locked out.
+    // If the node's settings define a key, removing the last stored key locks nobody out.
     api.keychain = Keychain::new([7; 32]).with_keys_in_settings(true);
     for key in api.own_ok("ListAccessKeys", json!({}))["accessKeys"]
         .as_array()
@@ -86,5 +86,8 @@ fn keys_of_another_key_file_are_not_mixed_with_ours() {
     api.keychain = Keychain::new([8; 32]);
     let refused = api.own("CreateAccessKey", json!({"userName": "deploy"}));
     let message = refused.unwrap_err().message().to_owned();
-    assert!(message.contains("copy that of another node"), "{message}");
+    assert!(
+        message.contains("copy the key file from another node"),
+        "{message}"
+    );
 }

@@ -1,4 +1,4 @@
-//! The tables of authorization are below the services, and have to agree with the registry.
+//! Tests that the authorization tables agree with the operation registry, which is in a higher crate.
 
 use std::path::Path;
 
@@ -51,7 +51,7 @@ fn every_member_is_one_of_an_operation_that_has_the_key() {
 
 #[test]
 fn the_list_of_actions_has_every_operation() {
-    // The upgrade tests' build has one more.
+    // The build for upgrade tests has one extra operation.
     let rows = Service::all()
         .flat_map(Service::operations)
         .filter(|row| row.name != "RehearseUpgrade");

@@ -1,4 +1,4 @@
-//! What Amazon's agent calls, as calls.
+//! Tests the API operations that Amazon's ECS agent calls.
 
 use super::*;
 
@@ -123,7 +123,7 @@ fn the_endpoint_is_the_node_that_was_called() {
     record(&mut api, 1);
     let other = api.ok("DiscoverPollEndpoint", json!({}));
     assert_eq!(other["endpoint"], "http://10.0.0.1:6570/");
-    // The queue is node 2.
+    // The node that handles the call is node 2.
     record(&mut api, 2);
     let found = api.ok("DiscoverPollEndpoint", json!({}));
     assert_eq!(found["endpoint"], "http://10.0.0.2:6570/");
@@ -135,7 +135,7 @@ fn the_endpoint_is_the_node_that_was_called() {
     assert_eq!(kind, Refused::InvalidParameter);
 }
 
-/// A task whose instance's agent is away.
+/// Sets up a task whose instance's agent is disconnected.
 fn unreported() -> (TestApi, String) {
     let mut api = TestApi::with_room();
     let ran = api.ok("RunTask", json!({"taskDefinition": "web"}));
@@ -161,8 +161,8 @@ fn states_of_tasks_are_taken_forward_only() {
             "networkBindings": [{"containerPort": 80, "hostPort": 61234, "protocol": "tcp", "bindIP": "0.0.0.0"}]}],
     });
     for _ in 0..2 {
-        let said = api.ok("SubmitTaskStateChange", running.clone());
-        assert_eq!(said["acknowledgment"], "ACCEPT");
+        let response = api.ok("SubmitTaskStateChange", running.clone());
+        assert_eq!(response["acknowledgment"], "ACCEPT");
         let now = described(&mut api, &task);
         assert_eq!(now["lastStatus"], "RUNNING");
         assert_eq!(now["pullStartedAt"], 1.5);
@@ -232,7 +232,7 @@ fn states_that_can_not_be_are_refused() {
     }
     let none = api.ok("SubmitAttachmentStateChanges", json!({"attachments": []}));
     assert_eq!(none["acknowledgment"], "ACCEPT");
-    // An agent that is there reports itself.
+    // A connected agent reports its own tasks, so the API rejects submissions for them.
     let mut api = TestApi::with_room();
     let ran = api.ok("RunTask", json!({"taskDefinition": "web"}));
     let input = json!({"task": ran["tasks"][0]["taskArn"], "status": "STOPPED"});

@@ -1,4 +1,4 @@
-//! What needs attention, and what an operator does about silent instances.
+//! Tests the attention list, and the operations on unresponsive instances.
 
 use super::*;
 
@@ -40,7 +40,7 @@ impl TestApi {
 
     fn settle(&mut self) {
         self.wait(0);
-        self.all_well();
+        self.settle_tasks();
         self.wait(41_000);
     }
 }

@@ -1,4 +1,4 @@
-//! PutAttributes, DeleteAttributes, ListAttributes.
+//! Tests PutAttributes, DeleteAttributes, ListAttributes.
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn custom_attributes_are_put_shown_and_deleted() {
         list(&mut api, json!({"attributeName": "stack"}))["attributes"],
         json!([])
     );
-    // What the agent reports is not people's to delete.
+    // Users cannot delete the attributes that the agent reports.
     assert_eq!(
         list(&mut api, json!({"attributeName": "bare"}))["attributes"][0]["targetId"],
         ARN

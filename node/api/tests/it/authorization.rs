@@ -1,4 +1,4 @@
-//! Who may call what.
+//! Tests that IAM policies decide who may call each operation.
 #![allow(clippy::unwrap_used)]
 
 use quorate_aws::exception::{Exception, Kind};
@@ -27,7 +27,7 @@ impl TestApi {
         self.caller.access_key_id.clone()
     }
 
-    /// The same, as a new user with these statements.
+    /// Creates a user with these policy statements, and signs in as that user.
     pub(crate) fn sign_in_with(&mut self, user: &str, statements: Value) {
         self.caller.context = CallContext::internal();
         self.iam("CreateUser", json!({"UserName": user}));
@@ -67,7 +67,7 @@ fn a_user_without_policies_can_only_identify_itself_and_sign_in() {
     let mut api = TestApi::with_room();
     api.iam("CreateUser", json!({"UserName": "nobody"}));
     api.sign_in("nobody");
-    // An empty list must not be a call that needs nothing.
+    // A call with an empty list must still need a permission.
     let lists = json!({"tasks": [], "services": [], "clusters": [], "containerInstances": [], "attributes": [], "Names": [], "SecretIdList": []});
     for input in [json!({}), lists] {
         let input = |name| Input::parse(None, name, input.to_string().as_bytes()).unwrap();

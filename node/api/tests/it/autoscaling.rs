@@ -18,7 +18,7 @@ fn call(api: &mut TestApi, operation: &str, mut input: Value) -> Result<Value, E
     api.call_service("application-autoscaling", operation, input)
 }
 
-/// With a service of one task, which may have two to six.
+/// Sets up a service with one task, and a scalable target of two to six tasks.
 fn scalable() -> TestApi {
     let mut api = TestApi::today();
     api.ok(
@@ -35,7 +35,8 @@ fn scalable() -> TestApi {
     api
 }
 
-/// Runs the service and the evaluations for a while, with a custom metric of `load` over the number of tasks. Returns the counts that were set.
+/// Runs the service and autoscaling for `seconds`. The custom metric is `load` divided by the number of tasks. Returns the
+/// desired counts that were set.
 fn live(api: &mut TestApi, seconds: u64, load: Option<f64>) -> String {
     let (end, mut counts) = (api.now().plus_ms(seconds * 1000), Vec::new());
     let desired = |api: &TestApi| api.state.services().next().unwrap().spec.desired_count;
@@ -43,7 +44,7 @@ fn live(api: &mut TestApi, seconds: u64, load: Option<f64>) -> String {
         let before = desired(api);
         api.skip_ms(5_000);
         api.wait(0);
-        api.all_well();
+        api.settle_tasks();
         if let Some(load) = load {
             api.call_service("cloudwatch", "PutMetricData", json!({"Namespace": "shop", "MetricData": [{"MetricName": "Backlog", "Value": load / before as f64}]})).unwrap();
         }

@@ -42,7 +42,7 @@ impl Shop {
     fn run(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.api.wait(1);
-            self.api.all_well();
+            self.api.settle_tasks();
             let verdicts = self.api.state.tasks().flat_map(|task| {
                 task.target_healths().map(|(group, _)| Verdict {
                     owner: task.id.to_string(),

@@ -1,4 +1,4 @@
-//! Capacity providers, what clusters run tasks on, strategies and launch types, and tasks that wait for room.
+//! Tests capacity providers, strategies, launch types, and tasks that wait for capacity.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn mark(api: &mut TestApi, instance: InstanceId, provider: &str) {
     api.ok("PutAttributes", json!({ "attributes": [attribute] }));
 }
 
-/// With provider `own` attached; instance 1, which is marked for it, has room for eight tasks.
+/// Sets up a cluster with the provider `own`. Instance 1 belongs to that provider, and has room for eight tasks.
 pub(super) fn with_provider() -> TestApi {
     let mut api = TestApi::with_room();
     api.ok("CreateCapacityProvider", json!({"name": "own"}));
@@ -287,7 +287,7 @@ fn tasks_that_find_no_room_with_their_provider_wait_for_it() {
         ),
         (&json!(8), &json!("own"))
     );
-    // One is stopped; the other is placed as soon as there is room.
+    // Stop one waiting task. The other task is placed as soon as there is room.
     let stopped = api.ok("StopTask", json!({"task": arns[0], "reason": "enough"}))["task"].clone();
     assert_eq!(
         [
@@ -344,7 +344,7 @@ fn tasks_of_services_wait_for_their_provider_too() {
         .own("DescribePlacement", json!({"service": "api"}))
         .unwrap();
     assert!(why["notes"][0].as_str().unwrap().contains("PROVISIONING"));
-    // There is more room: the same tasks are placed, with what they were tagged with.
+    // Once there is more room, the waiting tasks are placed and keep their tags.
     let tag = json!([{"key": "rack", "value": "seven"}]);
     let tagged = &waiting[0]["taskArn"];
     api.ok("TagResource", json!({"resourceArn": tagged, "tags": tag}));
@@ -431,7 +431,7 @@ fn fargate_runs_on_what_the_cluster_has_for_it() {
         &ran["tasks"][0]["capacityProviderName"],
     ];
     assert_eq!(shown, ["FARGATE", "FARGATE_SPOT"]);
-    // An instance that is set aside is not for it.
+    // An instance that is reserved for another provider is not used.
     mark(&mut api, InstanceId::from_u128(1), "other");
     let ran = api.ok("RunTask", fargate);
     assert_eq!(
@@ -464,7 +464,7 @@ fn definitions_run_on_what_they_are_compatible_with() {
     );
 }
 
-/// Updates the service `api`; gives it as it is shown then.
+/// Updates the service `api`, and returns its description.
 pub(super) fn update(api: &mut TestApi, more: Value) -> Value {
     let mut input = json!({"service": "api"});
     input
@@ -495,7 +495,7 @@ fn services_are_shared_out_and_shown_with_their_strategy() {
         task.provider.as_ref().map(|name| name.as_str()),
         Some("own")
     );
-    // The same strategy again deploys nothing, another one does.
+    // Repeating the strategy starts no deployment, but a different strategy does.
     let same = update(&mut api, json!({ "capacityProviderStrategy": strategy }));
     assert_eq!(same["deployments"].as_array().unwrap().len(), 1);
     let other = json!([{"capacityProvider": "own", "base": 0, "weight": 3}]);

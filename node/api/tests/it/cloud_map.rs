@@ -76,7 +76,7 @@ fn a_task_is_discovered_from_when_it_is_healthy_until_it_is_told_to_stop() {
         );
         api.wait(1000);
         let task = api.state.tasks().next().unwrap().id;
-        api.all_well();
+        api.settle_tasks();
         assert_eq!(
             (
                 api.discover("HEALTHY").len(),

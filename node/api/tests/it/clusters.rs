@@ -1,4 +1,4 @@
-//! CreateCluster, DescribeClusters, ListClusters, DeleteCluster.
+//! Tests CreateCluster, DescribeClusters, ListClusters, DeleteCluster.
 
 use super::*;
 

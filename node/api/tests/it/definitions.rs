@@ -1,10 +1,10 @@
-//! RegisterTaskDefinition, DescribeTaskDefinition, ListTaskDefinitions, ListTaskDefinitionFamilies, DeregisterTaskDefinition.
+//! Tests RegisterTaskDefinition, DescribeTaskDefinition, ListTaskDefinitions, ListTaskDefinitionFamilies, DeregisterTaskDefinition.
 
 use quorate_core::documents::DefinitionSpec;
 
 use super::*;
 
-/// A definition that says much.
+/// A task definition that sets many members.
 fn full() -> Value {
     json!({
         "family": "full", "networkMode": "host", "cpu": ".5 vCPU", "memory": "1 GB", "taskRoleArn": "role",

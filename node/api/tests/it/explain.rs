@@ -1,4 +1,4 @@
-//! DescribePlacement: the rows, the winner, and what is said where a decision is no longer in the history.
+//! Tests DescribePlacement: its rows, the chosen instance, and the note for a decision that is no longer in the history.
 
 use super::*;
 
@@ -31,21 +31,24 @@ fn a_task_is_explained_by_what_was_so_when_it_was_placed() {
         "placementStrategy": [{"type": "spread", "field": "attribute:ecs.availability-zone"}, {"type": "random"}],
     });
     let tasks = api.ok("RunTask", run)["tasks"].clone();
-    // What happens later changes nothing of it.
+    // Later placements do not change the explanation.
     api.ok("RunTask", json!({"taskDefinition": "web", "count": 3}));
     for task in tasks.as_array().unwrap() {
-        let told = api
+        let response = api
             .own("DescribePlacement", json!({"task": task["taskArn"]}))
             .unwrap();
-        assert_eq!(told["decisionKept"], true);
-        assert_eq!(told["notes"], json!([]));
+        assert_eq!(response["decisionKept"], true);
+        assert_eq!(response["notes"], json!([]));
         let arn = &task["containerInstanceArn"];
-        assert_eq!(&told["containerInstanceArn"], arn);
-        assert_eq!(&told["chosen"]["containerInstanceArn"], arn);
-        assert_eq!(told["containerInstances"].as_array().unwrap().len(), 3);
-        assert_eq!(&told["containerInstances"][0]["containerInstanceArn"], arn);
+        assert_eq!(&response["containerInstanceArn"], arn);
+        assert_eq!(&response["chosen"]["containerInstanceArn"], arn);
+        assert_eq!(response["containerInstances"].as_array().unwrap().len(), 3);
+        assert_eq!(
+            &response["containerInstances"][0]["containerInstanceArn"],
+            arn
+        );
         let strategies = ["spread(attribute:ecs.availability-zone)", "random"];
-        assert_eq!(told["rules"]["strategies"], json!(strategies));
+        assert_eq!(response["rules"]["strategies"], json!(strategies));
     }
 }
 
@@ -54,23 +57,23 @@ fn a_decision_that_is_forgotten_is_said_to_be() {
     let mut api = with_zones();
     let task = api.ok("RunTask", json!({"taskDefinition": "web"}))["tasks"][0].clone();
     api.history = History::new(HistoryLimits::default());
-    let told = api
+    let response = api
         .own("DescribePlacement", json!({"task": task["taskArn"]}))
         .unwrap();
-    assert_eq!(told["decisionKept"], false);
-    let notes = told["notes"].as_array().unwrap();
+    assert_eq!(response["decisionKept"], false);
+    let notes = response["notes"].as_array().unwrap();
     assert!(
         notes[0]
             .as_str()
             .unwrap()
             .contains("no longer in the history"),
-        "{told}"
+        "{response}"
     );
     assert!(
         notes[1].as_str().unwrap().contains("no longer known"),
-        "{told}"
+        "{response}"
     );
-    assert_eq!(told["containerInstances"].as_array().unwrap().len(), 3);
+    assert_eq!(response["containerInstances"].as_array().unwrap().len(), 3);
 }
 
 #[test]
@@ -79,14 +82,17 @@ fn a_task_whose_instance_the_caller_named_says_so() {
     let on = InstanceId::from_u128(3).to_string();
     let start = json!({"taskDefinition": "web", "containerInstances": [on]});
     let task = api.ok("StartTask", start)["tasks"][0].clone();
-    let told = api
+    let response = api
         .own("DescribePlacement", json!({"task": task["taskArn"]}))
         .unwrap();
     assert_eq!(
-        told["notes"],
+        response["notes"],
         json!(["The caller named the instance (StartTask)."])
     );
-    assert_eq!(told["containerInstanceArn"], task["containerInstanceArn"]);
+    assert_eq!(
+        response["containerInstanceArn"],
+        task["containerInstanceArn"]
+    );
 }
 
 #[test]
@@ -96,41 +102,45 @@ fn a_service_says_where_its_next_task_goes_and_what_it_misses() {
     api.ok("CreateService", create);
     api.wait(0);
     for task in api.state.tasks().cloned().collect::<Vec<_>>() {
-        let told = api
+        let response = api
             .own("DescribePlacement", json!({"task": task.id.to_string()}))
             .unwrap();
         let arn = api.arn_scope.instance(&task.cluster, task.instance);
-        assert_eq!(told["chosen"]["containerInstanceArn"], json!(arn), "{told}");
+        assert_eq!(
+            response["chosen"]["containerInstanceArn"],
+            json!(arn),
+            "{response}"
+        );
     }
-    let told = api
+    let response = api
         .own("DescribePlacement", json!({"service": "web"}))
         .unwrap();
-    assert_eq!(told["desiredCount"], 22);
+    assert_eq!(response["desiredCount"], 22);
     assert!(
-        told["chosen"].is_object() && told["missingCount"] == 0,
-        "{told}"
+        response["chosen"].is_object() && response["missingCount"] == 0,
+        "{response}"
     );
-    assert_eq!(told["events"].as_array().unwrap().len(), 1);
+    assert_eq!(response["events"].as_array().unwrap().len(), 1);
 
     api.ok(
         "UpdateService",
         json!({"service": "web", "desiredCount": 30}),
     );
     api.wait(0);
-    let told = api
+    let response = api
         .own("DescribePlacement", json!({"service": "web"}))
         .unwrap();
-    assert_eq!(told["chosen"], Value::Null);
-    assert_eq!(told["missingCount"], 6);
-    let rows = told["containerInstances"].as_array().unwrap();
+    assert_eq!(response["chosen"], Value::Null);
+    assert_eq!(response["missingCount"], 6);
+    let rows = response["containerInstances"].as_array().unwrap();
     let is_full = |row: &Value| row["fits"] == false && row["reason"] == "RESOURCE:MEMORY";
-    assert!(rows.len() == 3 && rows.iter().all(is_full), "{told}");
+    assert!(rows.len() == 3 && rows.iter().all(is_full), "{response}");
     assert!(
-        told["blocked"][0]
+        response["blocked"][0]
             .as_str()
             .unwrap()
             .contains("unable to place"),
-        "{told}"
+        "{response}"
     );
 }
 

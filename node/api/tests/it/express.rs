@@ -16,7 +16,7 @@ impl TestApi {
             .map(|mut it| it["service"]["activeConfigurations"][0].take())
     }
 
-    /// Balancers, listeners, rules, target groups, certificates and scalable targets.
+    /// Counts the balancers, listeners, rules, target groups, certificates and scalable targets.
     fn express_rows(&self) -> [usize; 6] {
         [
             "elasticloadbalancing:loadbalancer",

@@ -40,7 +40,8 @@ impl TestApi {
         .unwrap();
     }
 
-    /// Lets time pass, and applies decisions until there are none. Each is proposed twice, as by a deposed leader.
+    /// Advances the clock, and applies the controllers' commands until none is left. Each command is proposed twice, as a deposed
+    /// leader might do.
     fn upkeep(&mut self, after_s: u64, limits: GroupLimits) -> Vec<ProviderCall> {
         self.skip_ms(after_s * 1000);
         for _ in 0..20 {
@@ -95,7 +96,7 @@ impl TestApi {
         .unwrap();
     }
 
-    /// The status, and the last digit and phase of each instance.
+    /// Returns the roll's status, and for each instance the last digit of its id and its phase.
     fn roll(&mut self, after_s: u64) -> String {
         self.upkeep(after_s, LIMITS);
         let roll = self.own_ok("DescribeInstanceRoll", json!({}))["roll"].take();
@@ -109,7 +110,7 @@ impl TestApi {
         text(&roll["status"]).to_owned() + &each.collect::<String>()
     }
 
-    /// The only node, which knows `state_version`.
+    /// Records the cluster's only node as supporting `state_version`.
     pub(super) fn record_node(&mut self, state_version: StateVersion) {
         self.apply(Command::RecordNode {
             node: NodeId(1),
@@ -181,7 +182,7 @@ fn a_roll_goes_zone_by_zone_and_keeps_the_service_healthy() {
     let settle = |api: &mut TestApi| {
         for _ in 0..3 {
             api.upkeep(60, LIMITS);
-            api.all_well();
+            api.settle_tasks();
         }
         assert_eq!(
             api.state
@@ -293,7 +294,7 @@ fn machines_follow_the_waiting_tasks_up_to_the_maximum_and_back() {
     let mut api = TestApi::with_scaling(json!({"status": "ENABLED"}), "ENABLED");
     assert_eq!(api.provide(0, LIMITS), "");
     (0..3).for_each(|_| drop(api.ok("RunTask", json!({"taskDefinition": "web", "count": 10}))));
-    // The first shows the size of a machine, and the others wait for its warm-up.
+    // The first machine reveals the machine size. The other machines wait until it has warmed up.
     assert_eq!(
         [0, 0, 300, 300].map(|after_s| api.provide(after_s, LIMITS)),
         ["create", "", "create create", ""]
@@ -318,7 +319,7 @@ fn machines_follow_the_waiting_tasks_up_to_the_maximum_and_back() {
         api.ok("StopTask", json!({"task": id.to_string()}));
     }
     api.upkeep(0, LIMITS);
-    api.all_well();
+    api.settle_tasks();
     assert_eq!(
         [0, 800, 100].map(|after_s| api.provide(after_s, LIMITS)),
         ["", "", "destroy destroy"]

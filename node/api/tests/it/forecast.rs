@@ -1,4 +1,4 @@
-//! DescribePlan: what is told of a change is what the operation then does; nothing is changed by asking.
+//! Tests that DescribePlan predicts what the real operation does, and changes nothing itself.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn with_service() -> TestApi {
     api
 }
 
-/// As `all_well`, of tasks on any instance.
+/// Like `settle_tasks`, for tasks on any instance.
 fn all_run(api: &mut TestApi) {
     let tasks: Vec<_> = api.state.tasks().cloned().collect();
     for task in tasks.iter().filter(|task| task.last < TaskStatus::Running) {
@@ -183,14 +183,14 @@ fn a_rebalancing_is_told_of_before_it_is_switched_on() {
     api.instance(4, "default");
     api.wait(60_000);
     let plan = json!({"rebalance": {"service": "web"}});
-    let told = api.own("DescribePlan", plan.clone()).unwrap();
+    let response = api.own("DescribePlan", plan.clone()).unwrap();
     assert_eq!(
-        (count(&told, "START"), count(&told, "STOP")),
+        (count(&response, "START"), count(&response, "STOP")),
         (1, 1),
-        "{told}"
+        "{response}"
     );
     assert_eq!(
-        told["moves"][0]["containerInstanceArn"],
+        response["moves"][0]["containerInstanceArn"],
         json!(arn(&api, 4))
     );
 
@@ -203,8 +203,8 @@ fn a_rebalancing_is_told_of_before_it_is_switched_on() {
     let newcomer = InstanceId::from_u128(4);
     let on_it = api.state.live_tasks_on(&newcomer);
     assert_eq!(on_it.count(), 1);
-    let told = api.own("DescribePlan", plan).unwrap();
-    assert_eq!(told["moves"], json!([]), "{told}");
+    let response = api.own("DescribePlan", plan).unwrap();
+    assert_eq!(response["moves"], json!([]), "{response}");
 
     let packed = json!({"service": "web", "placementStrategy": [{"type": "binpack", "field": "memory"}],
         "availabilityZoneRebalancing": "DISABLED"});

@@ -27,7 +27,8 @@ fn every_operation_takes_part_in_the_life_of_users_groups_roles_and_policies() {
         "Url": "https://sso.test", "OpenIDConnectProviderArn": "arn:aws:iam::000000000000:oidc-provider/sso.test", "ClientID": "web", "ThumbprintList": ["a".repeat(40)],
         "Status": "Inactive", "ActionNames": ["ecs:ListTasks"], "PolicySourceArn": "arn:aws:iam::000000000000:user/team/ada", "PolicyInputList": [allow("iam:*")],
     });
-    // An operation, a pointer into its response, and what is there. A line with * is run for users, groups and roles, and one with + not for groups.
+    // Each line has an operation, a JSON pointer into its response, and the expected value. A line with * runs for users, groups
+    // and roles. A line with + runs for users and roles.
     let script = r#"
         CreatePolicy /Policy/DefaultVersionId "v1"
         Create* /*/Path "/team/"

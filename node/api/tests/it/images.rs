@@ -88,7 +88,7 @@ fn step(api: &TestApi) -> quorate_controllers::Step {
     )
 }
 
-/// Runs the controller until it rests, and returns the tags, with `-` for an untagged image.
+/// Runs the controller until it has nothing left to do. Returns the remaining tags, with `-` for an untagged image.
 fn remaining(api: &mut TestApi) -> String {
     while let Some(command) = decide_once(api).pop() {
         api.apply(command).unwrap();

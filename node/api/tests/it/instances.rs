@@ -1,4 +1,4 @@
-//! ListContainerInstances, DescribeContainerInstances, DeregisterContainerInstance.
+//! Tests ListContainerInstances, DescribeContainerInstances, DeregisterContainerInstance.
 
 use super::*;
 

@@ -4,10 +4,10 @@ use super::schedules::ECS;
 use super::text;
 use super::*;
 
-/// It is in what team `b` has, and in no name that a caller could send.
+/// Appears in team `b`'s resources but in no request, so finding it in a response reveals a leak.
 const MARKER: &str = "MARKER-B";
 
-/// What a key for the cluster `a` may call whatever the input names, and why that is safe or accepted.
+/// The operations that a key for cluster `a` may call on any resource, each group with the reason why that is safe or accepted.
 const EXCEPTIONS: [(&str, &[&str]); 6] = [
     ("Its token is the permission", &["FollowSubscriptionLink"]),
     (
@@ -45,7 +45,7 @@ const EXCEPTIONS: [(&str, &[&str]); 6] = [
     ),
 ];
 
-/// Two clusters with an instance each, and the members with which operations name what is in `b`.
+/// Sets up two clusters with one instance each. Also returns the request members that name the resources of `b`.
 fn teams() -> (TestApi, Value) {
     let mut api = TestApi::today();
     let tags = json!([{"key": "team", "value": MARKER}]);
@@ -62,7 +62,7 @@ fn teams() -> (TestApi, Value) {
     let service = json!({"cluster": "b", "serviceName": "shop", "taskDefinition": "web", "desiredCount": 1, "tags": tags});
     let service = api.ok("CreateService", service)["service"]["serviceArn"].take();
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
     let listed = api.ok(
         "ListServiceDeployments",
         json!({"cluster": "b", "service": "shop"}),
@@ -85,7 +85,7 @@ fn teams() -> (TestApi, Value) {
     (api, names)
 }
 
-/// All that the cluster `b` and the account have.
+/// A dump of all resources of cluster `b` and of the account.
 fn of_others(api: &TestApi) -> String {
     let (state, b) = (&api.state, "b".parse().unwrap());
     let tasks: Vec<_> = state.tasks().filter(|task| task.cluster == b).collect();

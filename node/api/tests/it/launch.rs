@@ -1,4 +1,4 @@
-//! RunTask and StartTask.
+//! Tests RunTask and StartTask.
 
 use super::*;
 
@@ -114,7 +114,7 @@ fn a_token_starts_its_tasks_once() {
     let input = run(json!({"clientToken": "t-1", "count": 2}));
     let first = api.ok("RunTask", input.clone());
     let arns = |answer: &Value| [0, 1].map(|n| answer["tasks"][n]["taskArn"].clone());
-    // The same cluster by another name, and a definition that is gone meanwhile: it is still the same wish.
+    // The request still counts as a repeat if it names the cluster differently, and if its definition is gone by now.
     api.ok(
         "DeregisterTaskDefinition",
         json!({"taskDefinition": "web:1"}),
@@ -174,21 +174,21 @@ fn a_call_that_is_repeated_fails_where_it_failed() {
         ("RunTask", run("b"), 1),
         ("StartTask", start, 3),
     ] {
-        let told = api.ok(operation, input.clone());
-        let failures = told["failures"].as_array().unwrap();
+        let response = api.ok(operation, input.clone());
+        let failures = response["failures"].as_array().unwrap();
         assert_eq!(
-            (told["tasks"][0].is_object(), failures.len()),
+            (response["tasks"][0].is_object(), failures.len()),
             (true, failed),
-            "{told}"
+            "{response}"
         );
-        // The same request, at a leader that finds its reply in the state.
+        // Retry the request at a leader that finds the stored reply in the state.
         let input = find("ecs", operation)
             .unwrap()
             .input(input.to_string().as_bytes())
             .unwrap();
         let again =
             ecs::failures_again(&api.context(find("ecs", operation).unwrap()), input).unwrap();
-        assert_eq!(json!(again), told["failures"]);
+        assert_eq!(json!(again), response["failures"]);
     }
 }
 
@@ -238,14 +238,14 @@ fn limits_hold() {
 #[test]
 fn what_cannot_work_yet_is_refused_and_empty_lists_ask_for_nothing() {
     let mut api = TestApi::with_room();
-    for wish in [
+    for members in [
         json!({"launchType": "MANAGED_INSTANCES"}),
         json!({"platformVersion": "1.3.0"}),
     ] {
         assert_eq!(
-            api.refused("RunTask", run(wish.clone())).0,
+            api.refused("RunTask", run(members.clone())).0,
             Refused::UnsupportedFeature,
-            "{wish}"
+            "{members}"
         );
     }
     let empty = json!({"capacityProviderStrategy": [], "placementConstraints": [], "placementStrategy": [], "tags": [],
@@ -279,7 +279,7 @@ fn definitions_that_ask_for_more_than_agents_give_are_not_run() {
             "{definition}"
         );
     }
-    // The instance's agent is one of the first release.
+    // The instance runs an agent of the first release.
     api.register(&with("secrets", secrets));
     assert_eq!(
         api.ok("RunTask", run(json!({})))["failures"][0]["reason"],

@@ -30,7 +30,7 @@ impl TestApi {
         self.caller.clone()
     }
 
-    /// Empty if the call is not denied.
+    /// The call's denial message, or an empty string if the call is allowed.
     pub(super) fn denial(&mut self, operation: &str, input: Value) -> String {
         let denial = self
             .call(operation, input)
@@ -62,7 +62,7 @@ enum Step {
     Run(u8),
     /// The administrator deploys a revision.
     Deploy(u8),
-    /// Tasks start, stop, and end as hooks.
+    /// Pending tasks start or stop, and hook tasks finish.
     Settle,
 }
 
@@ -137,7 +137,7 @@ fn play(steps: &[Step]) -> bool {
                     for task in hooks.map(|task| task.id).collect::<Vec<_>>() {
                         api.observe(task, TaskStatus::Stopped, Some(0));
                     }
-                    api.all_well();
+                    api.settle_tasks();
                 }
                 Ok(Value::Null)
             }

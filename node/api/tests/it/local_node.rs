@@ -20,7 +20,7 @@ pub(super) struct Stores {
 }
 
 impl TestApi {
-    /// At a time in 2026.
+    /// Creates a test API whose clock is in 2026.
     pub(super) fn today() -> Self {
         let mut api = Self::with_room();
         api.skip_ms(1_790_000_000_000);

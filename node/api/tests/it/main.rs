@@ -1,4 +1,5 @@
-//! Operations as callers see them, on a state that `apply` built: every input and every answer is held to the model.
+//! Tests the API's operations from a caller's view, on a state that the real `apply` builds. Every request and response is
+//! validated against the model.
 #![expect(
     clippy::too_many_lines,
     reason = "a scenario reads best as one function"
@@ -98,9 +99,9 @@ pub(crate) struct TestApi {
     pub(crate) caller: Caller,
     rights: access::RightsCache,
     mint: IdGenerator,
-    /// Of the call that is under way.
+    /// The request id of the current call.
     request: RequestId,
-    /// Time that passed in which nothing happened.
+    /// The simulated time that has passed between log entries.
     idle_ms: u64,
     pub(crate) keychain: Keychain,
     history: History,
@@ -113,7 +114,7 @@ pub(crate) struct TestApi {
 }
 
 impl TestApi {
-    /// With the default cluster.
+    /// Creates a control plane with the default cluster.
     pub(crate) fn new() -> Self {
         let mut api = Self {
             state: State::default(),
@@ -161,7 +162,7 @@ impl TestApi {
         api
     }
 
-    /// With an instance too, and a definition of one container that maps one port.
+    /// Like `new`, plus one instance and a task definition whose only container maps one port.
     pub(crate) fn with_room() -> Self {
         let mut api = Self::new();
         api.instance(1, "default");
@@ -269,7 +270,7 @@ impl TestApi {
         self.apply(Command::PurgeDefinitions).unwrap();
     }
 
-    /// An operation of our own, which the model does not know.
+    /// Calls one of Quorate's own operations, which have no model.
     pub(crate) fn own(&mut self, operation: &str, input: Value) -> Result<Value, Exception> {
         let input = find("quorate", operation)?.input(input.to_string().as_bytes())?;
         self.answer(find("quorate", operation)?, input)
@@ -314,7 +315,7 @@ impl TestApi {
         self.call(operation, input).unwrap()
     }
 
-    /// The refusal, which the model must know for this operation unless it is our own "not yet".
+    /// Makes a call that must fail, and returns its error. The model must declare the error, unless it reports an unsupported feature.
     fn refused(&mut self, operation: &str, input: Value) -> (Refused, String) {
         let exception = self.call(operation, input).unwrap_err();
         let (kind, text) = (exception.kind(), exception.message().to_owned());
@@ -326,13 +327,13 @@ impl TestApi {
         (kind, text)
     }
 
-    /// Lets time pass, and the leader do its duties.
+    /// Advances the clock, and runs the leader's reconciliation.
     fn wait(&mut self, ms: u64) {
         self.idle_ms += ms;
         for _ in 0..20 {
             let now = self.state.now().plus_ms(ms);
-            let (heard, policy) = (Liveness::default(), Policy::default());
-            let owed = reconcile(&self.state, &heard, &policy, now, &mut self.mint);
+            let (liveness, policy) = (Liveness::default(), Policy::default());
+            let owed = reconcile(&self.state, &liveness, &policy, now, &mut self.mint);
             if owed.is_empty() {
                 return;
             }
@@ -343,12 +344,12 @@ impl TestApi {
         panic!("duties come to no end");
     }
 
-    /// All tasks are as they should be.
-    fn all_well(&mut self) {
+    /// Reports that every task has reached its desired status.
+    fn settle_tasks(&mut self) {
         let tasks: Vec<_> = self.state.tasks().cloned().collect();
         for task in tasks.iter().filter(|task| task.holds_resources()) {
-            let is_told = task.must_stop();
-            match (is_told, task.last) {
+            let must_stop = task.must_stop();
+            match (must_stop, task.last) {
                 (true, _) => self.observe(task.id, TaskStatus::Stopped, Some(0)),
                 (false, TaskStatus::Running) => {}
                 (false, _) => self.observe(task.id, TaskStatus::Running, None),
@@ -443,12 +444,12 @@ impl TestApi {
         self.ok("RegisterTaskDefinition", definition.clone())["taskDefinition"].clone()
     }
 
-    /// What the agent of its instance says of the only container of a task.
+    /// Simulates the agent's status report for a task's only container.
     fn observe(&mut self, task: TaskId, status: TaskStatus, exit_code: Option<i32>) {
         self.report(task, status, exit_code, None);
     }
 
-    /// The same of one that runs, and how well it is.
+    /// Simulates the agent's health report for a running task.
     fn observe_health(&mut self, task: TaskId, health: Health) {
         self.report(task, TaskStatus::Running, None, Some(health));
     }
@@ -497,7 +498,7 @@ impl TestApi {
         .unwrap();
     }
 
-    /// The id of a task in an answer.
+    /// The id of a task in a response.
     fn id(task: &Value) -> TaskId {
         task["taskArn"]
             .as_str()
@@ -532,7 +533,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The stores of these tests never make a handler wait.
+/// Runs a future that completes immediately. The stores in these tests never make a handler wait.
 fn at_once<T>(future: impl Future<Output = T>) -> T {
     futures::FutureExt::now_or_never(future).unwrap()
 }

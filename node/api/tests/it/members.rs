@@ -1,8 +1,8 @@
-//! Nodes are invited, come, and leave.
+//! Tests inviting, joining and removing nodes.
 
 use super::*;
 
-/// Three that vote and answer, of which the state knows the first.
+/// Sets up three reachable voters. Only the first has a record in the state.
 fn api() -> TestApi {
     let mut api = TestApi::new();
     let all: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
@@ -36,17 +36,17 @@ fn a_token_lets_one_node_in_and_brings_it_the_deployments_secret() {
     assert_eq!(hosts, "10.0.0.1:6571");
     let secret = secret.strip_prefix("4.c0ffee.").unwrap();
     let secret = keychain::TokenSecret::parse(secret).unwrap();
-    let mut come = json!({"nodeId": 4, "proof": secret.proof(), "storeId": format!("{:032x}", 4),
+    let mut join_request = json!({"nodeId": 4, "proof": secret.proof(), "storeId": format!("{:032x}", 4),
         "peerAddress": "10.0.0.4:6571", "apiAddress": "10.0.0.4:6570", "version": "0.1.0"});
-    let welcome = api.own_ok("JoinNode", come.clone());
+    let welcome = api.own_ok("JoinNode", join_request.clone());
     assert_eq!(
         welcome["members"],
         json!([[1, "10.0.0.1:6571", "10.0.0.1:6570"]])
     );
     let key: Vec<u8> = serde_json::from_value(welcome["key"].clone()).unwrap();
     assert_eq!(secret.open(key), Ok("07".repeat(32)));
-    come["storeId"] = json!(format!("{:032x}", 5));
-    let used = api.own("JoinNode", come).unwrap_err();
+    join_request["storeId"] = json!(format!("{:032x}", 5));
+    let used = api.own("JoinNode", join_request).unwrap_err();
     assert!(used.message().contains("quorate node join"), "{used}");
     let next = api.own_ok("InviteNode", json!({"replaces": 2}));
     assert_eq!(next["nodeId"], 5);

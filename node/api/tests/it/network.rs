@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The one of [`TestApi::with_room`].
+/// The instance that [`TestApi::with_room`] registers.
 const INSTANCE: &str = "mi-00000000000000001";
 
 fn own() -> Value {
@@ -16,7 +16,7 @@ fn within(subnets: &[&str]) -> Value {
     json!({"awsvpcConfiguration": {"subnets": subnets, "securityGroups": ["sg-1"], "assignPublicIp": "ENABLED"}})
 }
 
-/// With the definitions `web`, on the bridge, and `own`. The instance's agent is of before, and cannot run the latter.
+/// Sets up the definitions `web` (bridge mode) and `own` (`awsvpc`). The instance has an older agent, which cannot run `own`.
 fn with_older_agent() -> TestApi {
     let mut api = TestApi::with_room();
     let fargate = json!({"cluster": "default", "capacityProviders": ["FARGATE"], "defaultCapacityProviderStrategy": []});

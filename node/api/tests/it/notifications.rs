@@ -217,10 +217,10 @@ fn an_alert_is_sent_again_when_its_subject_gets_worse() {
     ]);
 }
 
-/// Ten seconds a place. A digit is the number of problems that are seen, reported as new, or reported as resolved. `!` is one problem that is
-/// critical. At `|` another node leads.
+/// Checks three timelines, in which each character is ten seconds. A digit is the number of problems that are seen, reported as
+/// new, or reported as resolved. `!` is one critical problem. `|` is a change of leader.
 fn check_alerts([seen, new, resolved]: [&str; 3]) {
-    let (mut api, mut controller, mut said) = (
+    let (mut api, mut controller, mut reported) = (
         TestApi::today(),
         Alerts::default(),
         [String::new(), String::new()],
@@ -262,14 +262,14 @@ fn check_alerts([seen, new, resolved]: [&str; 3]) {
         );
         let message = api.deliver(200).pop().unwrap_or_default();
         assert!(!text(&message["text"]).contains('<'));
-        for (line, member) in said.iter_mut().zip(["problems", "resolved"]) {
+        for (line, member) in reported.iter_mut().zip(["problems", "resolved"]) {
             *line += &items(&message[member])
                 .len()
                 .to_string()
                 .replace('0', if sign == '|' { "|" } else { "." });
         }
     }
-    assert_eq!(said, [new, resolved]);
+    assert_eq!(reported, [new, resolved]);
     assert!(!String::from_utf8_lossy(&api.snapshot()).contains("example/secret"));
 }
 

@@ -1,4 +1,4 @@
-//! What clients of ECS ask of STS, EC2 and SSM.
+//! Tests the operations of STS, EC2 and SSM that ECS clients call.
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::codec::query::Form;
@@ -26,7 +26,7 @@ fn of(api: &mut TestApi, service: &str, operation: &str, input: Value) -> Result
     api.call_service(service, operation, input)
 }
 
-/// With two instances, of which the second has tags and an address and is silent.
+/// Sets up two instances. The second has tags and an address, and is disconnected.
 fn two() -> TestApi {
     let mut api = TestApi::new();
     api.instance(1, "default");
@@ -195,7 +195,7 @@ fn a_session_is_known_by_its_token_alone_and_ends() {
         session_secret(&api.keychain, token)
     );
     assert_eq!(session.expires_at, api.state.now().plus_ms(900_000));
-    // Another deployment, or a token that somebody altered, is nobody's.
+    // A token is invalid in another deployment, or after it was altered.
     assert_eq!(Session::open(&Keychain::new([8; 32]), token), None);
     assert_eq!(Session::open(&api.keychain, &token.to_lowercase()), None);
     assert_eq!(Session::open(&api.keychain, ""), None);

@@ -1,4 +1,4 @@
-//! Lists that go on at their token's place, without reading the pages before.
+//! Tests lists that resume at their pagination token without reading the earlier pages.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What callers say of placement: constraints and strategies of a call, and constraints of a definition.
+//! Tests the placement constraints and strategies of a request, and the constraints of a task definition.
 
 use super::*;
 

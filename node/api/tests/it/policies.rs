@@ -13,13 +13,13 @@ fn allow(action: &str, resource: &str) -> Value {
     json!({"Effect": "Allow", "Action": action, "Resource": resource})
 }
 
-/// Everything is allowed but this.
+/// Policy statements that allow everything except the given action.
 fn all_but(action: &str, resource: &str, condition: &Value) -> Value {
     json!([allow("*", "*"), {"Effect": "Deny", "Action": action, "Resource": resource, "Condition": condition}])
 }
 
 impl TestApi {
-    /// The decision alone, for `SERVICE:OPERATION`.
+    /// Whether a call of `SERVICE:OPERATION` is authorized. The call is not executed.
     pub(super) fn allows(&self, action: &str, input: &Value) -> bool {
         let (service, name) = action.split_once(':').unwrap();
         let row = find(service, name).unwrap();

@@ -1,4 +1,4 @@
-//! UpdateTaskProtection and GetTaskProtection.
+//! Tests UpdateTaskProtection and GetTaskProtection.
 
 use super::*;
 
@@ -30,8 +30,8 @@ fn tasks_of_services_are_protected_and_others_are_not_valid() {
     assert!((until - api.state.now().as_epoch_seconds() - 7200.0).abs() < 1.0);
     let shown = api.ok("GetTaskProtection", json!({"cluster": "default"}));
     assert_eq!(shown["protectedTasks"].as_array().unwrap().len(), 1);
-    // Scaling in has to wait for its end.
-    api.all_well();
+    // Scaling in must wait until the protection expires.
+    api.settle_tasks();
     api.ok(
         "UpdateService",
         json!({"service": "api", "desiredCount": 0}),
@@ -75,7 +75,7 @@ fn more_tasks_than_a_service_wants_can_not_be_protected() {
         json!({"service": "api", "desiredCount": 1}),
     );
     let protect = json!({"cluster": "default", "tasks": members, "protectionEnabled": true});
-    // The second time the first one's protection begins anew.
+    // The second call restarts the first task's protection.
     for _ in 0..2 {
         let answer = api.ok("UpdateTaskProtection", protect.clone());
         let protected = answer["protectedTasks"].as_array().unwrap();

@@ -1,6 +1,7 @@
-//! Every member of every create and update call reads back or is refused. The members come from the models, and the valid calls from `read_back.txt`.
+//! Tests that every member of every create and update call is either readable afterwards or rejected. The members come from the
+//! models, and the valid calls from `read_back.txt`.
 //!
-//! A member is lost if calls that differ only in it are accepted, and every read gives the same after each.
+//! A member counts as lost if calls that differ only in that member are accepted, and no read shows a difference.
 
 use std::fs;
 
@@ -23,7 +24,7 @@ const VERBS: [&str; 12] = [
     "Subscribe",
     "Update",
 ];
-/// Of any call: they only make a repeated call do nothing.
+/// Idempotency tokens, which no call needs to return.
 const TOKENS: [&str; 6] = [
     "ClientRequestToken",
     "ClientToken",
@@ -33,7 +34,7 @@ const TOKENS: [&str; 6] = [
     "clientToken",
 ];
 
-/// The last value of each member's name.
+/// The last value seen for each member name.
 type Known = Map<String, Value>;
 
 fn remember(known: &mut Known, value: &Value) {
@@ -103,7 +104,7 @@ impl Calls {
             known,
             &api.call_service(self.service.name(), operation, input)?,
         );
-        // A list of several must not replace the ids of the call.
+        // Work on a copy, so that a list response does not overwrite the ids that the call returned.
         let mut of_reads = known.clone();
         let responses = reads
             .iter()
@@ -117,7 +118,7 @@ impl Calls {
         Ok(responses)
     }
 
-    /// Different values. Those of a structure have its required members.
+    /// Generates distinct values of a shape. A generated structure has its required members.
     fn values(&self, shape: &Value) -> Vec<Value> {
         let least = shape["min"].as_f64().unwrap_or(1.0).max(1.0) as usize;
         match text(&shape["type"]) {
@@ -156,7 +157,7 @@ impl Calls {
         }
     }
 
-    /// For each member at any depth: its pointer, and inputs that differ only in it. The first lacks it.
+    /// For each member at any depth, returns its JSON pointer and inputs that differ only in that member. The first input omits the member.
     fn variants(
         &self,
         input: &Value,

@@ -1,4 +1,4 @@
-//! The table itself, and what does not need a state.
+//! Tests the operation registry, and behaviour that needs no state.
 
 use super::*;
 
@@ -78,7 +78,7 @@ fn the_iam_resource_of_each_operation_names_members_of_its_input() {
             .split('{')
             .skip(1)
             .filter_map(|rest| rest.split('}').next());
-        // This one is a member of each item of a list.
+        // In SetRulePriorities, the member is inside each item of a list.
         let members = members.filter(|_| row.name != "SetRulePriorities");
         for (member, model) in members.filter_map(|member| Some((member, row.model()?))) {
             assert_eq!(

@@ -1,4 +1,4 @@
-//! ListServiceDeployments, DescribeServiceDeployments, DescribeServiceRevisions, StopServiceDeployment.
+//! Tests ListServiceDeployments, DescribeServiceDeployments, DescribeServiceRevisions, StopServiceDeployment.
 
 use super::*;
 
@@ -9,7 +9,7 @@ fn two_deployments() -> TestApi {
         json!({"serviceName": "api", "taskDefinition": "web", "desiredCount": 1}),
     );
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
     api.wait(41_000);
     api.register(&web());
     api.ok(
@@ -112,7 +112,7 @@ fn a_deployment_that_is_stopped_is_rolled_back() {
     assert_eq!(list(&mut api)[0]["status"], "ROLLBACK_REQUESTED");
     api.wait(0);
     assert_eq!(list(&mut api)[0]["status"], "ROLLBACK_IN_PROGRESS");
-    api.all_well();
+    api.settle_tasks();
     api.wait(41_000);
     assert_eq!(list(&mut api)[0]["status"], "ROLLBACK_SUCCESSFUL");
     assert_eq!(
@@ -173,7 +173,7 @@ fn a_deployment_succeeds_early_and_goes_on() {
         let settle = |api: &mut TestApi| {
             for _ in 0..5 {
                 api.wait(60_000);
-                api.all_well();
+                api.settle_tasks();
             }
         };
         let deployments = |api: &mut TestApi| {

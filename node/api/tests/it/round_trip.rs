@@ -1,11 +1,11 @@
-//! register(describe(x)): what DescribeTaskDefinition shows can be registered again, for every member that there is, and nothing is shown that nobody
-//! wrote (Terraform plans stay empty by that).
+//! Tests that the output of DescribeTaskDefinition can be registered again, for every member. Also tests that the output has no
+//! unexpected members, which keeps Terraform's plans empty.
 
 use serde_json::Map;
 
 use super::*;
 
-/// What describing adds to what was registered (ECS, TaskDefinition).
+/// The output-only members of ECS's TaskDefinition.
 const ADDED: [&str; 7] = [
     "taskDefinitionArn",
     "revision",
@@ -23,7 +23,7 @@ fn model() -> Value {
     .unwrap()
 }
 
-/// A value with every member that the shape has, each as small as it may be.
+/// A minimal value that has every member of the shape.
 fn example(model: &Value, name: &str) -> Value {
     let shape = &model["shapes"][name];
     let length = usize::try_from(shape["min"].as_u64().unwrap_or(1).max(1)).unwrap();
@@ -47,7 +47,7 @@ fn example(model: &Value, name: &str) -> Value {
     }
 }
 
-/// A container with the members that ECS shows of each, empty where nobody wrote them; providers and tools count on these and on no others.
+/// Adds the members that ECS returns for every container, empty if they were not set. Providers and tools rely on exactly these members.
 fn with_echoes(mut container: Value) -> Value {
     let echoes = json!({
         "cpu": 0, "environment": [], "mountPoints": [], "portMappings": [], "systemControls": [], "volumesFrom": [],
@@ -57,11 +57,11 @@ fn with_echoes(mut container: Value) -> Value {
     container
 }
 
-/// A definition with every member, in which what is named is there and numbers fit together.
-fn whole() -> Value {
+/// A valid definition with every member: its references resolve, and its numbers are consistent.
+fn full_definition() -> Value {
     let model = model();
-    let mut whole = example(&model, "RegisterTaskDefinitionRequest");
-    let container = &mut whole["containerDefinitions"][0];
+    let mut full_definition = example(&model, "RegisterTaskDefinitionRequest");
+    let container = &mut full_definition["containerDefinitions"][0];
     for (member, value) in [
         ("name", json!("a")),
         ("memory", json!(64)),
@@ -101,19 +101,19 @@ fn whole() -> Value {
         .unwrap()
         .push(json!({"containerPortRange": "80-81", "protocol": "tcp"}));
     let second = with_echoes(json!({"name": "b", "image": "i", "memory": 8, "essential": false}));
-    whole["containerDefinitions"]
+    full_definition["containerDefinitions"]
         .as_array_mut()
         .unwrap()
         .push(second);
-    let kinds = whole["volumes"][0]
+    let kinds = full_definition["volumes"][0]
         .as_object()
         .unwrap()
         .iter()
         .filter(|(kind, _)| *kind != "name");
-    whole["volumes"] = kinds
+    full_definition["volumes"] = kinds
         .map(|(kind, value)| json!({"name": kind, kind: value}))
         .collect();
-    whole["volumes"][0]["name"] = "data".into();
+    full_definition["volumes"][0]["name"] = "data".into();
     for (member, value) in [
         ("family", json!("whole")),
         ("networkMode", json!("bridge")),
@@ -124,12 +124,12 @@ fn whole() -> Value {
             json!([{"type": "memberOf", "expression": "attribute:a == b"}]),
         ),
     ] {
-        whole[member] = value;
+        full_definition[member] = value;
     }
-    whole
+    full_definition
 }
 
-/// What a tool registers that changes nothing about a definition that it has read.
+/// The input that a tool sends to register a described definition again, unchanged.
 fn again(described: &Value) -> Value {
     let mut again = described["taskDefinition"].clone();
     let members = again.as_object_mut().unwrap();
@@ -149,7 +149,7 @@ fn describe(api: &mut TestApi, definition: &str) -> Value {
 fn what_is_described_is_what_was_registered_and_can_be_registered_again() {
     let container = with_echoes(json!({"name": "a", "image": "i", "memory": 8, "essential": true}));
     let small = json!({"family": "small", "containerDefinitions": [container], "placementConstraints": [], "volumes": [], "tags": []});
-    for (name, definition) in [("whole", whole()), ("small", small)] {
+    for (name, definition) in [("whole", full_definition()), ("small", small)] {
         let mut api = TestApi::new();
         api.ok("RegisterTaskDefinition", definition.clone());
         let first = again(&describe(&mut api, name));
@@ -165,14 +165,14 @@ fn what_is_described_is_what_was_registered_and_can_be_registered_again() {
 fn the_whole_definition_has_every_member() {
     let model = model();
     let members = model["shapes"]["RegisterTaskDefinitionRequest"]["members"].clone();
-    let whole = whole();
+    let full_definition = full_definition();
     for member in members.as_object().unwrap().keys() {
-        assert!(!whole[member].is_null(), "{member}");
+        assert!(!full_definition[member].is_null(), "{member}");
     }
     let members = model["shapes"]["ContainerDefinition"]["members"].clone();
     for member in members.as_object().unwrap().keys() {
         assert!(
-            !whole["containerDefinitions"][0][member].is_null(),
+            !full_definition["containerDefinitions"][0][member].is_null(),
             "{member}"
         );
     }

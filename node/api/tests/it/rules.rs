@@ -64,7 +64,7 @@ fn a_scheduled_rule_starts_the_task_of_each_target() {
     call(&mut api, "DeleteRule", json!({"Name": "r"}));
 }
 
-/// With a rule that sends service actions to an endpoint, which takes `rate` calls a second.
+/// Sets up a rule that sends service actions to an endpoint, which accepts `rate` calls a second.
 fn with_endpoint(rate: u32) -> TestApi {
     let mut api = TestApi::with_timers();
     let auth = json!({"ApiKeyAuthParameters": {"ApiKeyName": "X-Key", "ApiKeyValue": "hunter2"}});

@@ -9,7 +9,7 @@ pub(super) const ROLE: &str = "arn:aws:iam::000000000000:role/timers";
 pub(super) const ECS: &str = "arn:aws:ecs:us-east-1:000000000000";
 
 impl TestApi {
-    /// With an instance that fits eight tasks of `web`, and the role `timers`.
+    /// Sets up an instance that fits eight tasks of `web`, and the role `timers`.
     pub(super) fn with_timers() -> Self {
         let mut api = Self::today();
         let policy = |statement: Value| {
@@ -49,7 +49,7 @@ impl TestApi {
         if !decisions.commands.is_empty() {
             self.apply_all(decisions.commands.clone()).unwrap();
             let count = self.state.tasks().count();
-            // As a deposed leader would.
+            // Propose the command again, as a deposed leader would.
             assert!(
                 self.apply_all(decisions.commands).is_err() && self.state.tasks().count() == count
             );
@@ -177,7 +177,7 @@ fn policies_decide_on_overlaps_outages_and_time_limits() {
             &json!([{"key": format!("quorate:{policy}"), "value": value}]),
         ));
         api.automate(pause_s);
-        api.all_well();
+        api.settle_tasks();
         api.automate(0);
         assert_eq!(api.runs(JOB).0, expected, "{policy} {value}");
     }

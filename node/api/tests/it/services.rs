@@ -1,4 +1,4 @@
-//! CreateService, UpdateService, DeleteService, DescribeServices, ListServices.
+//! Tests CreateService, UpdateService, DeleteService, DescribeServices, ListServices.
 
 use super::*;
 
@@ -19,12 +19,12 @@ fn described(api: &mut TestApi) -> Value {
     api.ok("DescribeServices", json!({"services": ["api"]}))["services"][0].clone()
 }
 
-/// A service of two that is steady.
+/// Sets up a service with two tasks in a steady state.
 fn steady(more: Value) -> TestApi {
     let mut api = TestApi::with_room();
     api.ok("CreateService", create(more));
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
     api.wait(41_000);
     api
 }
@@ -66,7 +66,7 @@ fn a_service_is_shown_as_ecs_shows_it() {
     let shown = api.ok("DescribeTasks", json!({"tasks": tasks["taskArns"]}));
     assert_eq!(shown["tasks"][0]["group"], "service:api");
     assert_eq!(shown["tasks"][0]["startedBy"], deployment["id"]);
-    api.all_well();
+    api.settle_tasks();
     api.wait(41_000);
     let service = described(&mut api);
     assert_eq!(service["runningCount"], 2);
@@ -99,7 +99,7 @@ fn what_authors_wrote_is_shown_with_the_rest_in_the_order_of_names() {
             .unwrap();
         let answer = read(&api.context(find("ecs", operation).unwrap()), input).unwrap();
         let text = String::from_utf8(answer.to_vec()).unwrap();
-        // Values have their members in that order at every level.
+        // A `Value` sorts its members by name at every level.
         let value: Value = serde_json::from_str(&text).unwrap();
         assert!(text.contains(&value[member].to_string()), "{text}");
     }
@@ -176,7 +176,7 @@ fn what_can_not_work_yet_is_said_by_name_and_empty_lists_ask_for_nothing() {
     assert_eq!(*connects, json!({"enabled": false}));
 }
 
-/// What Terraform compares with what it was told, or looks at before it asks further.
+/// Checks the members that Terraform compares with its configuration, or reads before making further calls.
 #[test]
 fn what_terraform_reads_is_as_it_expects() {
     let mut api = TestApi::with_room();
@@ -243,7 +243,7 @@ fn a_rolling_update_ends_with_one_deployment() {
     );
     for _ in 0..4 {
         api.wait(0);
-        api.all_well();
+        api.settle_tasks();
         api.wait(41_000);
     }
     let service = described(&mut api);
@@ -278,7 +278,7 @@ fn a_broken_update_is_rolled_back_to_the_last_completed_deployment() {
         }
     }
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
     api.wait(41_000);
     let service = described(&mut api);
     assert_eq!(service["deployments"][0]["id"], good);
@@ -315,7 +315,7 @@ fn a_service_is_deleted_in_ecs_order() {
     assert_eq!(deleted["service"]["status"], "DRAINING");
     assert_eq!(api.ok("ListServices", json!({}))["serviceArns"], json!([]));
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
     api.wait(0);
     let gone = described(&mut api);
     assert_eq!(gone["status"], "INACTIVE");
@@ -459,9 +459,9 @@ fn an_instance_that_joins_takes_its_share() {
     let mut api = steady(json!({}));
     api.instance(2, "default");
     api.wait(6_000);
-    api.all_well();
+    api.settle_tasks();
     api.wait(41_000);
-    api.all_well();
+    api.settle_tasks();
     api.wait(0);
     let events = described(&mut api)["events"].clone();
     let messages: Vec<&str> = events
@@ -505,7 +505,7 @@ fn a_client_token_makes_one_service_for_a_day() {
     );
     assert_eq!(api.refused("CreateService", create("api", 2)), refusal);
     assert_eq!(api.refused("CreateService", create("web", 1)), refusal);
-    // A late try finds what became of the service, and makes no other.
+    // A late retry returns the service in its current state, and does not create another service.
     api.ok("DeleteService", json!({"service": "api", "force": true}));
     let late = api.ok("CreateService", create("api", 1));
     assert_ne!(late["service"]["status"], "ACTIVE");

@@ -1,4 +1,4 @@
-//! PutAccountSetting, PutAccountSettingDefault, DeleteAccountSetting, ListAccountSettings.
+//! Tests PutAccountSetting, PutAccountSettingDefault, DeleteAccountSetting, ListAccountSettings.
 
 use super::*;
 

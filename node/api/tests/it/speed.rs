@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::*;
 
-/// Generous by two orders of magnitude: it is to catch work that grows with the square of what there is.
+/// A hundred times more than needed, because the test only has to catch quadratic behaviour.
 const QUICK: Duration = Duration::from_secs(10);
 
 #[test]

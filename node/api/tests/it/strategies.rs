@@ -1,9 +1,9 @@
-//! Capacity provider strategies: which are taken, and how weights are shown.
+//! Tests which capacity provider strategies are accepted, and how their weights are returned.
 
 use super::capacity::{update, with_provider};
 use super::*;
 
-/// Terraform sends 0 for a weight that is not written, and replaces what is shown with another.
+/// Terraform sends 0 for an omitted weight, and replaces the resource if the response has a different weight.
 #[test]
 fn weights_are_shown_as_given_and_one_provider_needs_none() {
     let mut api = with_provider();
@@ -63,7 +63,7 @@ fn strategies_that_are_none_are_refused() {
     assert_eq!(api.state.tasks().count(), 0);
 }
 
-/// ECS: an empty list takes a service back to a launch type; nothing said changes nothing.
+/// As in ECS, an empty list returns a service to a launch type, and an omitted list changes nothing.
 #[test]
 fn an_empty_strategy_takes_a_service_back_to_a_launch_type() {
     let mut api = with_provider();

@@ -1,4 +1,4 @@
-//! TagResource, UntagResource, ListTagsForResource.
+//! Tests TagResource, UntagResource, ListTagsForResource.
 
 use super::*;
 

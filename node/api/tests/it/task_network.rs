@@ -51,7 +51,7 @@ pub(super) fn definition(mode: &str) -> Value {
     json!({"family": "own", "networkMode": mode, "containerDefinitions": [container]})
 }
 
-/// With the definition `own`, a VPC, and its subnet 10.20.1.0/24.
+/// Sets up the definition `own`, a VPC, and its subnet 10.20.1.0/24.
 fn with_vpc() -> (TestApi, Value, Value) {
     let mut api = TestApi::new();
     api.register(&definition("awsvpc"));

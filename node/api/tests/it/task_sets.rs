@@ -39,7 +39,7 @@ fn described(api: &mut TestApi) -> Value {
 
 fn settle(api: &mut TestApi) {
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
     api.wait(41_000);
 }
 
@@ -338,8 +338,8 @@ fn a_service_of_task_sets_is_made_and_updated_without_what_belongs_to_them() {
         ),
     ];
     for (more, text) in wrong {
-        let said = invalid(&mut api, "CreateService", service(more));
-        assert!(said.starts_with(text), "{said}");
+        let message = invalid(&mut api, "CreateService", service(more));
+        assert!(message.starts_with(text), "{message}");
     }
     api.ok(
         "CreateService",
@@ -409,7 +409,7 @@ fn a_service_with_task_sets_is_deleted_when_they_are_gone_or_by_force() {
     settle(&mut api);
     api.ok("DeleteService", json!({"service": "api", "force": true}));
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
     api.wait(0);
     assert_eq!(described(&mut api)["status"], "INACTIVE");
 }

@@ -1,4 +1,4 @@
-//! DescribeTasks, ListTasks, StopTask.
+//! Tests DescribeTasks, ListTasks, StopTask.
 
 use super::*;
 
@@ -34,13 +34,13 @@ fn a_task_is_followed_from_start_to_end() {
     );
     assert_eq!(running["containers"][0]["runtimeId"], "feed");
     assert_eq!(running["containers"][0]["imageDigest"], "sha256:1");
-    let told = api.ok("StopTask", json!({"task": task["taskArn"]}))["task"].clone();
+    let response = api.ok("StopTask", json!({"task": task["taskArn"]}))["task"].clone();
     assert_eq!(
-        (&told["desiredStatus"], &told["lastStatus"]),
+        (&response["desiredStatus"], &response["lastStatus"]),
         (&json!("STOPPED"), &json!("RUNNING"))
     );
     assert_eq!(
-        (&told["stopCode"], &told["stoppedReason"]),
+        (&response["stopCode"], &response["stoppedReason"]),
         (&json!("UserInitiated"), &json!("Task stopped by user"))
     );
     api.observe(TestApi::id(&task), TaskStatus::Stopped, Some(137));
@@ -249,7 +249,7 @@ fn a_token_goes_on_with_the_call_that_gave_it_and_no_other() {
     }
     let first = api.ok("ListTasks", json!({"maxResults": 1, "family": "web"}));
     let token = first["nextToken"].clone();
-    // Another size of the page is the same call; a token outlives what is listed.
+    // A token stays valid if the page size changes.
     let rest = json!({"maxResults": 2, "family": "web", "nextToken": token});
     let rest = api.ok("ListTasks", rest);
     assert_eq!(rest["taskArns"].as_array().unwrap().len(), 2);
@@ -266,7 +266,7 @@ fn a_token_goes_on_with_the_call_that_gave_it_and_no_other() {
             (Refused::InvalidParameter, "Invalid token.".into())
         );
     }
-    // A node with another deployment's secret did not give it.
+    // A node with another deployment's key file rejects the token.
     api.keychain = Keychain::new([8; 32]);
     let again = json!({"family": "web", "nextToken": token});
     let (kind, _) = api.refused("ListTasks", again);

@@ -1,4 +1,4 @@
-//! A row that is not of its kind's type is reported, stays as it is, and gives no access.
+//! Tests that a row which cannot be deserialized is reported, is never overwritten, and grants no access.
 
 use quorate_api::logs::Retention;
 use quorate_core::documents::Document;
@@ -10,7 +10,7 @@ use super::schedules::{created, job};
 use super::*;
 
 impl TestApi {
-    /// Gives a member of the first row of a kind a value that no type has.
+    /// Corrupts the first row of `kind` by giving `member` an invalid value.
     pub(super) fn damage(&mut self, kind: &str, member: &str) -> (RowKey, Document) {
         let row = self.state.table().resources(kind, "").next().unwrap();
         let mut body = row.value.body.object();

@@ -17,7 +17,7 @@ pascal_case! {
         pub name: String,
         pub caller_reference: String,
         pub comment: Option<String>,
-        /// A private zone has at least one.
+        /// The associated VPCs. A private zone has at least one.
         pub vpcs: Vec<Vpc>,
     }
 
@@ -28,13 +28,13 @@ pascal_case! {
         pub region: Option<String>,
     }
 
-    /// Its row's id is [`set_id`].
+    /// The records of one name and type. The row's id is [`set_id`].
     pub struct RecordSet {
         pub name: String,
         pub r#type: RecordType,
         /// An alias has no TTL and no values.
         pub ttl: Option<u32>,
-        /// As they were given. Each parses as a [`RecordValue`].
+        /// The values as the caller sent them. Each parses as a [`RecordValue`].
         pub values: Vec<String>,
         pub alias_target: Option<AliasTarget>,
     }
@@ -78,12 +78,12 @@ pub fn balancer_name(target: &str) -> &str {
     target.strip_prefix("dualstack.").unwrap_or(target)
 }
 
-/// Route 53 lists by this form: `com.example.www.`.
+/// The name with its labels reversed, as in `com.example.www.`. Route 53 sorts lists by this form.
 pub fn reversed(name: &str) -> String {
     name.rsplit('.').flat_map(|label| [label, "."]).collect()
 }
 
-/// With an empty type, it is the prefix of the ids of the name's sets.
+/// The row id of a record set. With an empty type, the result is the common prefix of all sets of that name.
 pub fn set_id(zone: &str, name: &str, record_type: &str) -> String {
     format!("{zone}/{} {record_type}", reversed(name))
 }

@@ -1,11 +1,11 @@
-//! Parses names and the values of records, as Route 53 spells them. Its escapes are octal, where a zone file's are decimal.
+//! Parses names and record values in Route 53's syntax. Route 53 uses octal escapes, whereas zone files use decimal escapes.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
 use super::RecordType;
 
-/// The fields are in the order of the wire. An empty name is the root.
+/// A parsed record value. The fields are in wire order. An empty name is the DNS root.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordValue {
     A(Ipv4Addr),
@@ -92,13 +92,15 @@ pub fn parse_name(text: &str) -> Result<String, &'static str> {
             .split('.')
             .any(|label| !(1..=63).contains(&label.len()))
     {
-        return Err("A name has at most 253 characters, in labels of 1 to 63");
+        return Err("A name can have at most 253 characters, and each label must have 1 to 63");
     }
     if !name
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte))
     {
-        return Err("A name has only ASCII letters, digits, hyphens, underscores and asterisks");
+        return Err(
+            "A name can have only ASCII letters, digits, hyphens, underscores and asterisks",
+        );
     }
     Ok(name)
 }
@@ -127,7 +129,9 @@ fn strings(text: &str) -> Result<Vec<Vec<u8>>, &'static str> {
             rest = after;
         };
         if string.len() > 255 {
-            return Err("A string has at most 255 bytes; split it into several quoted strings");
+            return Err(
+                "A string can have at most 255 bytes; split it into several quoted strings",
+            );
         }
         all.push(string);
     }

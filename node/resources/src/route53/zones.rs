@@ -8,7 +8,7 @@ use crate::shared_ports::{NameSource, RecordNames};
 /// The most aliases and CNAME records that are followed.
 pub const CHAIN_MAX: usize = 8;
 
-/// Both by the ids of their rows.
+/// All hosted zones and record sets, keyed by row id.
 #[derive(Default)]
 pub struct Zones {
     pub zones: BTreeMap<String, HostedZone>,
@@ -17,15 +17,15 @@ pub struct Zones {
 
 /// What a zone has for a name.
 pub enum Lookup<'a> {
-    /// Its own, or those of a wildcard. There are none if only names below it have any.
+    /// The name's own record sets, or a matching wildcard's sets. Empty if only subdomains of the name have records.
     Sets(Vec<&'a RecordSet>),
-    /// The NS records of the subdomain that it is in.
+    /// The NS records of the delegated subdomain that contains the name.
     Delegated(&'a RecordSet),
     Absent,
 }
 
 impl Zones {
-    /// The closest zone. Inside the cluster, any private one comes before the public ones.
+    /// The most specific zone that contains `name`. For queries from inside the cluster, private zones take precedence over public zones.
     pub fn zone_of(&self, name: &str, is_inside: bool) -> Option<&HostedZone> {
         let visible = self
             .zones
@@ -50,7 +50,7 @@ impl Zones {
         self.starting_with(&set_id(zone, name, "")).collect()
     }
 
-    /// As RFC 1034, section 4.3.2, and RFC 4592.
+    /// Looks up a name as RFC 1034, section 4.3.2, and RFC 4592 specify.
     pub fn lookup(&self, zone: &HostedZone, name: &str) -> Lookup<'_> {
         let below_apex = suffixes(name).take_while(|suffix| *suffix != zone.name);
         if let Some(servers) = below_apex
@@ -77,7 +77,7 @@ impl Zones {
         }
     }
 
-    /// Those with records in a public zone, without wildcards.
+    /// The names that have records in a public zone, excluding wildcards.
     pub fn public_names(&self) -> impl Iterator<Item = &String> {
         let public = self.zones.values().filter(|zone| !zone.is_private());
         public
@@ -86,7 +86,7 @@ impl Zones {
             .filter(|name| !name.contains('*'))
     }
 
-    /// The names of aliases and CNAME records, by the DNS name of the balancer that they lead to. It may have been deleted.
+    /// The names of aliases and CNAME records, grouped by the DNS name of the balancer that they point to. That balancer may have been deleted.
     pub fn names_by_balancer(&self, is_balancer: impl Fn(&str) -> bool) -> RecordNames {
         let target = |set: &RecordSet| {
             set.target()
@@ -112,7 +112,7 @@ impl Zones {
                     Lookup::Sets(sets) => sets.into_iter().find_map(target),
                     Lookup::Delegated(_) | Lookup::Absent => None,
                 };
-            // Elsewhere than as the first label, an asterisk is no wildcard.
+            // An asterisk is a wildcard only as the first label.
             for set in self.starting_with(&format!("{}/", zone.id)).filter(|set| {
                 !set.name
                     .strip_prefix("*.")

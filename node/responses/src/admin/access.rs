@@ -3,18 +3,18 @@
 use crate::WithJson;
 
 responses! {
-    /// DescribeAccess.
+    /// The response of DescribeAccess.
     pub struct AccessVerdict {
         pub allowed: bool,
         pub reason: Option<String>,
     }
 
-    /// CreateAccessKey, UpdateAccessKey, ExpireAccessKey and DeleteAccessKey.
+    /// The response of CreateAccessKey, UpdateAccessKey, ExpireAccessKey and DeleteAccessKey.
     pub struct OneAccessKey {
         pub access_key: AccessKey,
     }
 
-    /// ListAccessKeys.
+    /// The response of ListAccessKeys.
     pub struct AccessKeyList {
         pub access_keys: Vec<AccessKey>,
     }
@@ -38,18 +38,18 @@ responses! {
         pub last_used_date: Option<f64>,
     }
 
-    /// CreateConsoleLink.
+    /// The response of CreateConsoleLink.
     pub struct ConsoleLink {
         pub path: String,
         pub expires_at: f64,
     }
 
-    /// ListJoinTokens.
+    /// The response of ListJoinTokens.
     pub struct JoinTokenList {
         pub tokens: Vec<JoinToken>,
     }
 
-    /// CreateJoinToken, which alone has `token`, and RevokeJoinToken.
+    /// The response of CreateJoinToken and RevokeJoinToken. Only CreateJoinToken sets `token`.
     pub struct JoinToken {
         pub token_id: String,
         pub role: String,
@@ -67,7 +67,7 @@ responses! {
         pub token: String,
     }
 
-    /// DescribeSecurity.
+    /// The response of DescribeSecurity.
     pub struct Security {
         pub revision: u64,
         pub is_closed: bool,
@@ -94,12 +94,12 @@ responses! {
         pub agent_connected: bool,
     }
 
-    /// SecureCluster, RotateCertificateAuthority and UseKey.
+    /// The response of SecureCluster, RotateCertificateAuthority and UseKey.
     pub struct SecurityRevision {
         pub revision: u64,
     }
 
-    /// ReadAuditLog.
+    /// The response of ReadAuditLog.
     pub struct AuditPage {
         pub lines: Vec<WithJson<AuditLine>>,
         pub has_older: bool,
@@ -116,7 +116,7 @@ responses! {
         pub resources: Vec<String>,
     }
 
-    /// DescribeQuotas and SetQuota.
+    /// The response of DescribeQuotas and SetQuota.
     pub struct QuotaList {
         pub quotas: Vec<Quota>,
     }
@@ -131,7 +131,7 @@ responses! {
 }
 
 responses! {
-    /// DescribeIdentityProviders and ConfigureIdentityProvider.
+    /// The response of DescribeIdentityProviders and ConfigureIdentityProvider.
     pub struct IdentityProviderList {
         pub providers: Vec<IdentityProvider>,
     }
@@ -139,10 +139,10 @@ responses! {
     pub struct IdentityProvider {
         pub url: String,
         pub audiences: Vec<String>,
-        /// 0 if the keys are fetched.
+        /// The number of manually configured keys. 0 if the keys are fetched from the provider.
         pub stored_key_count: usize,
         pub sign_in_claim: Option<String>,
-        /// `VALUE=ROLE`.
+        /// The mappings from claim values to roles, each as `VALUE=ROLE`.
         pub sign_in_roles: Vec<String>,
     }
 

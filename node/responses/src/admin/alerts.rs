@@ -1,4 +1,4 @@
-//! Who is notified, and how deliveries are going.
+//! The recipients of notifications, and the status of their deliveries.
 
 responses! {
     pub struct Alerts {

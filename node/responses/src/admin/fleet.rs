@@ -1,7 +1,7 @@
 //! Instance rolls and managed scaling.
 
 responses! {
-    /// The operations on instance rolls.
+    /// The response of every operation on instance rolls.
     pub struct OneRoll {
         pub roll: Roll,
     }
@@ -26,7 +26,7 @@ responses! {
         pub task_count: u64,
     }
 
-    /// DescribeManagedScaling.
+    /// The response of DescribeManagedScaling.
     pub struct ManagedScaling {
         pub capacity_providers: Vec<ScalingProvider>,
     }

@@ -3,11 +3,11 @@
 use serde_json::Value;
 
 responses! {
-    /// DescribeAttention.
+    /// The response of DescribeAttention.
     pub struct Attention {
         pub items: Vec<AttentionItem>,
         pub total: usize,
-        /// Facts about backups and restores that are no faults. `total` does not count them.
+        /// Notes about backups and restores that are not problems. `total` does not count them.
         pub hints: Vec<String>,
     }
 
@@ -27,7 +27,7 @@ responses! {
         pub needs_attention: bool,
     }
 
-    /// ListServiceSummaries.
+    /// The response of ListServiceSummaries.
     pub struct ServiceSummaryList {
         pub services: Vec<ServiceSummary>,
     }
@@ -49,7 +49,7 @@ responses! {
         pub health: Health,
     }
 
-    /// ListInstanceSummaries.
+    /// The response of ListInstanceSummaries.
     pub struct InstanceSummaryList {
         pub instances: Vec<InstanceSummary>,
     }
@@ -69,7 +69,7 @@ responses! {
         pub memory_reserved: u64,
     }
 
-    /// DescribeUsage.
+    /// The response of DescribeUsage.
     pub struct Usage {
         pub instances: Vec<InstanceCapacity>,
         pub tasks: Vec<TaskUsage>,
@@ -94,13 +94,13 @@ responses! {
         pub sent_bytes_per_second: f64,
     }
 
-    /// DescribeChanges.
+    /// The response of DescribeChanges.
     pub struct Changes {
         pub changes: Vec<Change>,
         pub left_out_count: usize,
     }
 
-    /// What became of one object. Its causes are the newest first.
+    /// How one object changed. Its causes are listed newest first.
     pub struct Change {
         pub resource_arn: String,
         pub change: String,
@@ -114,7 +114,7 @@ responses! {
         pub to: Value,
     }
 
-    /// A node of the first release sends no `name`.
+    /// The command that caused a change. A node of the first release sends no `name`.
     pub struct ChangeCause {
         pub name: String,
         pub command: String,

@@ -1,7 +1,7 @@
 //! The image registry.
 
 responses! {
-    /// DescribeImageStore and ConfigureRegistry.
+    /// The response of DescribeImageStore and ConfigureRegistry.
     pub struct ImageStore {
         /// The name in Amazon's form.
         pub registry: String,
@@ -16,12 +16,12 @@ responses! {
         pub not_applied: Vec<String>,
     }
 
-    /// CollectLayers.
+    /// The response of CollectLayers.
     pub struct CollectedLayers {
         pub layer_count: usize,
     }
 
-    /// ListRepositorySummaries.
+    /// The response of ListRepositorySummaries.
     pub struct RepositoryList {
         pub repositories: Vec<RepositorySummary>,
         pub next_token: Option<String>,
@@ -36,7 +36,7 @@ responses! {
         pub not_applied: Vec<String>,
     }
 
-    /// ListImageSummaries.
+    /// The response of ListImageSummaries.
     pub struct ImageList {
         pub images: Vec<ImageSummary>,
         pub next_token: Option<String>,

@@ -1,12 +1,12 @@
 //! The task network and load balancing.
 
 responses! {
-    /// StartNetworkCheck.
+    /// The response of StartNetworkCheck.
     pub struct NetworkCheck {
         pub round: u64,
     }
 
-    /// DescribeNetwork.
+    /// The response of DescribeNetwork.
     pub struct Network {
         pub instances: Vec<NetworkInstance>,
         pub unenforced_security_groups: Vec<UnenforcedGroup>,
@@ -36,7 +36,7 @@ responses! {
         pub reason: String,
     }
 
-    /// ListEndpoints.
+    /// The response of ListEndpoints.
     pub struct EndpointList {
         pub endpoints: Vec<Endpoint>,
     }
@@ -62,7 +62,7 @@ responses! {
         pub name: Option<String>,
     }
 
-    /// DescribeLoadBalancing and ConfigureLoadBalancing.
+    /// The response of DescribeLoadBalancing and ConfigureLoadBalancing.
     pub struct LoadBalancing {
         pub domain: String,
         pub acme_directory: Option<String>,

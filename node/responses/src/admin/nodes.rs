@@ -1,17 +1,17 @@
 //! Nodes, upgrades, and what the called node knows of itself.
 
 responses! {
-    /// ListNodes.
+    /// The response of ListNodes.
     pub struct NodeList {
         pub nodes: Vec<Node>,
     }
 
-    /// A member. The optional members are what it reports itself, if it is reachable.
+    /// A node of the control plane. The node reports the optional fields itself, so they are absent if it is unreachable.
     pub struct Node {
         pub node_id: u64,
         pub peer_address: String,
         pub api_address: String,
-        /// Whether it counts for a quorum; the others are learners.
+        /// Whether the node is a voter, and not a learner.
         pub votes: bool,
         pub reachable: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,7 +34,7 @@ responses! {
         pub digest: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub version: Option<String>,
-        /// What makes it a bad leader.
+        /// The problems that make the node unfit to lead.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub ailments: Option<Vec<String>>,
         /// The revision of the security settings on its disk.
@@ -60,7 +60,7 @@ responses! {
         pub last_call_at: f64,
     }
 
-    /// InviteNode.
+    /// The response of InviteNode.
     pub struct NodeInvitation {
         pub node_id: u64,
         pub token: String,
@@ -70,15 +70,15 @@ responses! {
         pub account: String,
     }
 
-    /// DescribeUpgrade.
+    /// The response of DescribeUpgrade.
     pub struct UpgradePlan {
-        /// What nodes may write now.
+        /// The state version that nodes may write now.
         pub state_version: u32,
-        /// What they could write if all ran the newest program among them.
+        /// The state version that would apply if all nodes ran the newest release among them.
         pub possible_state_version: u32,
-        /// The nodes that do not know that version.
+        /// The nodes that do not support `possible_state_version`.
         pub held_back_by: Vec<u64>,
-        /// Whether some run a newer program than others.
+        /// Whether some nodes run a newer release than others.
         pub is_under_way: bool,
         /// The nodes that are still to be restarted, in order.
         pub restart: Vec<u64>,
@@ -103,12 +103,12 @@ responses! {
         pub with_update_hook_count: usize,
     }
 
-    /// DescribeSettings.
+    /// The response of DescribeSettings.
     pub struct Settings {
         pub healthy_after_ms: u64,
     }
 
-    /// DescribeHistory.
+    /// The response of DescribeHistory.
     pub struct History {
         pub first_index: Option<u64>,
         pub begins_at: Option<f64>,

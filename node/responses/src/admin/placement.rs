@@ -1,7 +1,7 @@
 //! Explanations of placement, and plans.
 
 responses! {
-    /// DescribePlacement, of a task or of a service's next one.
+    /// The response of DescribePlacement, for an existing task or for a service's next task.
     pub struct Placement {
         #[serde(skip_serializing_if = "String::is_empty")]
         pub task_definition_arn: String,
@@ -54,7 +54,7 @@ responses! {
         pub detail: Option<String>,
     }
 
-    /// In the order in which it is compared.
+    /// An instance's score. The fields are in the order in which they are compared.
     pub struct Score {
         pub strategies: Vec<StrategyScore>,
         pub group_tasks: u64,
@@ -67,7 +67,7 @@ responses! {
         pub value: u64,
     }
 
-    /// The best instance, and by what it wins over the second.
+    /// The best instance, and the criterion by which it beats the runner-up.
     pub struct Choice {
         pub container_instance_arn: String,
         pub by: String,
@@ -82,7 +82,7 @@ responses! {
         pub message: String,
     }
 
-    /// DescribePlan.
+    /// The response of DescribePlan.
     pub struct Plan {
         pub moves: Vec<Move>,
         pub services: Vec<PlannedService>,
@@ -92,7 +92,7 @@ responses! {
         pub settled: bool,
     }
 
-    /// A task that would be started has no ARN.
+    /// A task that a plan would start or stop. A task that would be started has no ARN.
     pub struct Move {
         pub after_seconds: u64,
         pub action: String,

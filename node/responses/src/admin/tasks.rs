@@ -4,13 +4,13 @@ use quorate_resources::events::Target;
 use serde_json::Value;
 
 responses! {
-    /// SearchTasks.
+    /// The response of SearchTasks.
     pub struct TaskSearch {
         pub task_arns: Vec<String>,
         pub total: usize,
     }
 
-    /// DescribeTaskOutput.
+    /// The response of DescribeTaskOutput.
     pub struct TaskOutputList {
         pub tasks: Vec<TaskOutput>,
         pub failures: Vec<Value>,
@@ -19,7 +19,7 @@ responses! {
     pub struct TaskOutput {
         pub task_arn: String,
         pub containers: Vec<ContainerOutput>,
-        /// Members of the task's definition that it runs without.
+        /// The members of the task's definition that were not applied.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub not_applied: Vec<String>,
     }
@@ -31,7 +31,7 @@ responses! {
         pub last_output: String,
     }
 
-    /// ReadTaskLogs.
+    /// The response of ReadTaskLogs.
     pub struct LogPage {
         pub events: Vec<LogEvent>,
         pub ended: Vec<EndedLog>,
@@ -53,7 +53,7 @@ responses! {
         pub container: String,
     }
 
-    /// ValidateTaskDefinition.
+    /// The response of ValidateTaskDefinition.
     pub struct Validation {
         pub sticky_volumes: Vec<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,7 +65,7 @@ responses! {
         pub known: Vec<String>,
     }
 
-    /// ListVolumes. Nodes of older releases have no `copies`.
+    /// The response of ListVolumes. Nodes of older releases have no `copies`.
     pub struct VolumeList {
         pub volumes: Vec<Volume>,
         pub copies: Option<Vec<VolumeCopy>>,
@@ -86,7 +86,7 @@ responses! {
         #[serde(flatten)]
         pub location: VolumeLocation,
         pub tied_at: f64,
-        /// A task has run with it. Older nodes do not say.
+        /// Whether a task has run with the volume. Older nodes omit this field.
         pub has_data: Option<bool>,
         pub task_arns: Vec<String>,
     }
@@ -97,27 +97,27 @@ responses! {
         pub status: String,
         pub docker_volume: Option<String>,
         pub size_bytes: Option<u64>,
-        /// The mark on its machine says that another copy has replaced it.
+        /// Whether the copy's mark on its machine says that another copy has replaced it.
         pub superseded: bool,
-        /// It was current later than the copy that the state has as current.
+        /// Whether this copy was current more recently than the copy that the state records as current.
         pub newer: bool,
         pub last_used_at: Option<f64>,
     }
 
-    /// ReleaseVolume, UseVolumeCopy and DeleteVolumeCopy.
+    /// The response of ReleaseVolume, UseVolumeCopy and DeleteVolumeCopy.
     pub struct VolumeHolder {
         pub container_instance_arn: Option<String>,
         pub instance_status: Option<String>,
         pub agent_connected: Option<bool>,
     }
 
-    /// DescribeSchedules.
+    /// The response of DescribeSchedules.
     pub struct ScheduleList {
         pub schedules: Vec<Schedule>,
         pub next_token: Option<String>,
     }
 
-    /// A schedule or a rule. Its runs are the newest first.
+    /// A schedule or a rule. Its runs are listed newest first.
     pub struct Schedule {
         pub source: String,
         pub state: String,
@@ -142,7 +142,7 @@ responses! {
         pub ended_at: Option<f64>,
     }
 
-    /// RunSchedule.
+    /// The response of RunSchedule.
     pub struct QueuedRuns {
         pub runs: Vec<u64>,
     }

@@ -12,20 +12,20 @@ responses! {
 
     pub struct BackedUpVolume {
         pub name: String,
-        /// Of the current copy, if there is one.
+        /// The machine that has the current copy, if there is one.
         pub hostname: Option<String>,
-        /// The volumes that tasks mount with it.
+        /// The other volumes that tasks mount together with this volume.
         pub companions: Vec<String>,
         pub status: String,
         pub detail: String,
         pub settings: BTreeMap<String, String>,
         pub next_backup_at: Option<f64>,
-        /// The newest first. Only that one, unless the request names the volume.
+        /// The backups, newest first. Unless the request names the volume, only the newest backup is listed.
         pub backups: Vec<VolumeBackup>,
         pub job: Option<VolumeJob>,
         /// The backup that a restore uses unless another is named.
         pub default_backup: Option<VolumeBackup>,
-        /// No machine that reports has the volume's current copy.
+        /// Whether no reachable machine has the volume's current copy.
         pub needs_recovery: bool,
         /// When all its backups were last read back.
         pub verified_at: Option<f64>,
@@ -36,18 +36,18 @@ responses! {
         pub started_at: f64,
         pub age: String,
         pub destination: String,
-        /// restic's id of it.
+        /// The id of the restic snapshot.
         pub snapshot: String,
         pub bytes: u64,
         pub added_bytes: u64,
         pub consistency: String,
-        /// It never expires.
+        /// Whether the backup never expires.
         pub pinned: bool,
-        /// Its destination does not have it.
+        /// Whether the destination has lost the backup.
         pub missing: bool,
         /// Some of its data could not be read back.
         pub damaged: bool,
-        /// The off-site destination has it.
+        /// Whether the backup has an off-site copy.
         pub off_site: bool,
         /// `THIS_CLUSTER`, `ORIGINAL_CLUSTER` (from which this cluster was restored) or `OTHER_CLUSTER`.
         pub owner: String,
@@ -56,22 +56,22 @@ responses! {
     }
 
     pub struct VolumeJob {
-        /// Also that of the backup that it makes.
+        /// The job's id, which is also the id of the backup that it makes.
         pub id: String,
         pub kind: String,
         pub volumes: Vec<String>,
         /// `IN_PROGRESS`, `COMPLETED` or `FAILED`.
         pub status: String,
         pub phase: Option<String>,
-        /// Read in this phase.
+        /// The bytes read so far in the current phase.
         pub done_bytes: u64,
         pub reason: Option<String>,
-        /// The one that it reads or deletes.
+        /// The backup that the job reads or deletes.
         pub backup: Option<String>,
         pub target_instance: Option<String>,
         pub started_at: f64,
         pub pause_ms: Option<u64>,
-        /// From the end of the old task until the next could be placed.
+        /// The time from the stop of the old task until the next task could be placed.
         pub stopped_ms: Option<u64>,
         /// The first of the files and directories that a restore could not read in full, as `VOLUME:PATH`.
         pub skipped_paths: Vec<String>,
@@ -80,16 +80,16 @@ responses! {
 
     pub struct VolumeRepository {
         pub password: String,
-        /// By destination, as restic's `--repo` takes it. That of the cluster has none.
+        /// The repository's location at each destination, as restic's `--repo` takes it. The cluster's own store has no entry.
         pub locations: BTreeMap<String, String>,
     }
 
     pub struct VolumeRepositoryFiles {
-        /// By path, in restic's layout.
+        /// The size of each file, by its path in restic's layout.
         pub sizes: BTreeMap<String, u64>,
-        /// With `sizes`: the ids of the backups that the blob store has lost.
+        /// The ids of the backups that the blob store has lost. Returned together with `sizes`.
         pub missing_backups: Vec<String>,
-        /// Base64.
+        /// The file's content, in base64.
         pub data: String,
     }
 

@@ -1,4 +1,4 @@
-//! Alerts: their recipients, and the message about what has entered and left the attention list.
+//! Alerts: manages their recipients, and builds the message that reports new and resolved items of the attention list.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_resources::Empty;
@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::attention::{self, Item};
 
 const RECIPIENTS_MAX: usize = 20;
-/// In a message's JSON, and in its text.
+/// The maximum numbers of items in a message's JSON and in its text.
 pub const ITEMS_MAX: usize = 100;
 const LINES_MAX: usize = 20;
 const DETAIL_BYTES_MAX: usize = 500;
@@ -67,7 +67,7 @@ impl Alert {
         )
     }
 
-    /// A service that lacks tasks goes back and forth between these, and that is one problem.
+    /// Identifies the problem. A service that lacks tasks alternates between several statuses, which count as one problem.
     #[must_use]
     pub fn id(&self) -> String {
         let is_short = self.kind == attention::Kind::Service.as_str()
@@ -80,7 +80,7 @@ impl Alert {
     }
 }
 
-/// Queues one message for each of `to`.
+/// Queues one message for each recipient in `to`.
 pub fn send(
     cx: &Context<'_>,
     (problems, resolved): (&[Alert], &[Alert]),
@@ -112,7 +112,7 @@ pub fn send(
         lines.push(format!("And {rest} more. See: quorate status"));
     }
     let (id, text) = (derived_uuid(cx.request), lines.join("\n"));
-    // In a chat, these would be links and mentions.
+    // Escapes the characters that a chat would turn into links and mentions.
     let escaped = text
         .replace('&', "&amp;")
         .replace('<', "&lt;")
@@ -158,7 +158,7 @@ pub(crate) struct Request {
     is_heartbeat: bool,
 }
 
-/// AddAlertRecipient. The new one hears of the problems that the others know.
+/// Handles AddAlertRecipient. The new recipient is sent the alerts that are already open.
 pub(crate) fn add(
     cx: &Context<'_>,
     request: Request,
@@ -214,11 +214,11 @@ pub(crate) fn add(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RemoveRequest {
-    /// Or an id.
+    /// The recipient's endpoint or id.
     endpoint: String,
 }
 
-/// RemoveAlertRecipient.
+/// Handles RemoveAlertRecipient.
 pub(crate) fn remove(
     cx: &Context<'_>,
     RemoveRequest { endpoint }: RemoveRequest,
@@ -230,11 +230,11 @@ pub(crate) fn remove(
                 .endpoint(cx)
                 .is_ok_and(|known| known == endpoint.trim_start_matches("mailto:"))
     });
-    changes.delete(&found.ok_or_else(|| Exception::new(Kind::ResourceNotFound, "No recipient of alerts has that id or URL; see `quorate alerts ls`. A topic's subscription ends with `aws sns unsubscribe`."))?);
+    changes.delete(&found.ok_or_else(|| Exception::new(Kind::ResourceNotFound, "No recipient of alerts has that id or URL; see `quorate alerts ls`. To remove a topic's subscription, run `aws sns unsubscribe`."))?);
     Ok(Empty {})
 }
 
-/// TestAlerts. What waits for a retry is tried at once. Returns the counts before the test.
+/// Handles TestAlerts. Messages that wait for a retry are sent at once. Returns the delivery counts from before the test.
 pub(crate) fn test(
     cx: &Context<'_>,
     _: IgnoredAny,
@@ -257,7 +257,7 @@ pub(crate) fn test(
     Ok(render(cx, to.into_iter()))
 }
 
-/// DescribeAlerts: also the subscriptions of topics.
+/// Handles DescribeAlerts. The response also lists the subscriptions of topics.
 pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Alerts, Exception> {
     Ok(render(cx, Record::list(cx.state, "")))
 }

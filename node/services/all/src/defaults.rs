@@ -1,4 +1,4 @@
-//! What every AWS account has: a default VPC, and the prefix lists and keys of AWS. They are created once.
+//! Creates, once, the resources that every AWS account has: a default VPC, and the AWS-managed prefix lists and keys.
 
 use quorate_core::network::rows::VPC;
 use quorate_core::table::RowKey;
@@ -12,13 +12,14 @@ fn marker() -> RowKey {
     RowKey::new("quorate:defaults", "created")
 }
 
-/// Whether they were created, even if they are deleted by now.
+/// Whether the defaults were ever created, even if they have since been deleted.
 #[must_use]
 pub fn exist(state: &State) -> bool {
     state.table().get(&marker()).is_some()
 }
 
-/// An upgraded cluster that has a VPC gets no second one, which would break a lookup of its only VPC.
+/// The command that creates the defaults. An upgraded cluster that has a VPC gets no default VPC, because a lookup that expects a
+/// single VPC would break.
 #[must_use]
 pub fn create(cx: &Context<'_>) -> Command {
     let mut changes = Changes::default();

@@ -1,4 +1,4 @@
-//! The services that Quorate answers for. A new service is one folder and one line each in [`SERVICES`] and [`ENDPOINT_NAMES`].
+//! The AWS services that Quorate implements. To add a service, add its module, and one line each to [`SERVICES`] and [`ENDPOINT_NAMES`].
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -40,7 +40,7 @@ static SERVICES: &[&ServiceDefinition] = &[
     &sts::SERVICE,
 ];
 
-/// Each service that Quorate answers, as SDKs name it in `AWS_ENDPOINT_URL_*` and as Terraform's provider does.
+/// Each service's name in the SDKs' `AWS_ENDPOINT_URL_*` variables and in Terraform's provider.
 pub const ENDPOINT_NAMES: [(&str, &str); 19] = [
     ("ECS", "ecs"),
     ("STS", "sts"),
@@ -63,7 +63,7 @@ pub const ENDPOINT_NAMES: [(&str, &str); 19] = [
     ("EFS", "efs"),
 ];
 
-/// A service that this control plane answers for.
+/// A service that the control plane implements.
 #[derive(Clone, Copy)]
 pub struct Service(&'static ServiceDefinition);
 
@@ -93,7 +93,7 @@ impl Service {
         SERVICES.iter().copied().map(Self)
     }
 
-    /// The service with this name in a credential scope. Of two with one signing name it is the first in the registry.
+    /// The service with this name in a credential scope. If two services share a signing name, the first in the registry wins.
     pub fn named(name: &str) -> Option<Self> {
         Self::all().find(|one| one.signing_name() == name)
     }
@@ -166,7 +166,7 @@ impl fmt::Debug for Service {
     }
 }
 
-/// The operation of that name. One that the service's model has and Quorate has not is refused by name.
+/// Finds an operation. If the service's model has the operation and Quorate does not implement it, the error says so.
 pub fn find(service: &str, name: &str) -> Result<&'static Operation, Exception> {
     let unknown = || Exception::unknown_operation(name);
     let service = Service::all()

@@ -18,7 +18,8 @@ use serde::Deserialize;
 
 const REASON: &str = "the control plane was restored from an earlier state";
 
-/// The commands that record the restore, and that end all work under way without deleting any data. That work may have gone on after the backup.
+/// The commands that record the restore, and that cancel all work in progress without deleting any data. The original cluster may
+/// have continued that work after the backup.
 #[must_use]
 pub fn first_commands(state: &State, mode: Mode, now: Millis) -> Vec<Command> {
     // The first release had no table, no volumes, and no calls to the outside.

@@ -8,22 +8,22 @@ use serde::{Deserialize, Serialize};
 use crate::keychain::Keychain;
 use crate::records::{Encrypted, Record, Resource};
 
-/// Its id is its name.
+/// A backup destination. The row's id is the destination's name.
 #[derive(Serialize, Deserialize)]
 pub struct Destination {
-    /// Of a bucket, or an absolute path.
+    /// A bucket's URL, or the absolute path of a directory.
     pub url: String,
     pub region: String,
-    /// A bucket has one.
+    /// The access key id and secret. Set only for a bucket.
     pub access_key: Option<(String, Encrypted)>,
-    /// The [`Restoration::id`] of the cluster that last tried to list all of it.
+    /// The [`Restoration::id`] of the cluster that last attempted a full listing.
     pub listed_by: Option<String>,
     /// Why the last listing failed.
     pub failure: Option<String>,
 }
 
 impl Destination {
-    /// Whether it is a directory, or its last listing failed. Both are worth listing often.
+    /// Whether the destination should be listed frequently: it is a directory, or its last listing failed.
     pub fn is_listed_often(&self) -> bool {
         self.access_key.is_none() || self.failure.is_some()
     }

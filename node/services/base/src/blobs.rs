@@ -1,4 +1,4 @@
-//! What the records say about the blob store: its use, and how many copies each blob has.
+//! Reads the blob store's records: how much space is used, and how many copies each blob has.
 
 use quorate_aws::exception::Exception;
 use quorate_core::State;
@@ -24,17 +24,18 @@ pub fn copies(state: &State, blob: &Blob) -> usize {
         .count()
 }
 
-/// Whether a node or the bucket has it.
+/// Whether a node or the bucket has the blob.
 pub fn is_available(state: &State, blob: &Blob) -> bool {
     blob.is_in_bucket() || copies(state, blob) > 0
 }
 
-/// Whether some nodes have it, but fewer than half. Nodes that use a bucket keep no copies, so its object may no longer be reachable.
+/// Whether some nodes have the blob, but fewer than half. Nodes that use a bucket keep no copies, so the blob's object in a
+/// bucket may no longer be reachable.
 pub fn is_short_of_copies(state: &State, blob: &Blob) -> bool {
     (1..state.present_nodes().count().div_ceil(2)).contains(&copies(state, blob))
 }
 
-/// A missing blob does not count, so that the push which repairs it has room.
+/// The total size of all blobs. Missing blobs are not counted, so that there is room to push them again.
 pub fn used_bytes(state: &State) -> u64 {
     state
         .table()
@@ -59,11 +60,11 @@ pub fn room_bytes(state: &State) -> u64 {
     quota_bytes(state).saturating_sub(used_bytes(state))
 }
 
-/// The error for a larger one.
+/// The error for a blob that would exceed the quota.
 #[must_use]
 pub fn quota_exceeded(state: &State) -> Exception {
     let text = format!(
-        "This would exceed the blob store's quota of {} MiB. Delete images and run `quorate registry gc`, or raise it: quorate quota set {} NUMBER",
+        "This would exceed the blob store's quota of {} MiB. Delete images and run `quorate registry gc`, or raise the quota: quorate quota set {} NUMBER",
         quota_bytes(state) >> 20,
         quotas::BLOB_MIB
     );
@@ -98,7 +99,7 @@ pub fn record(
     Ok(row.key)
 }
 
-/// Refuses to let a node go while a majority of the others that answer lacks one of its blobs.
+/// Rejects the removal of a node while a majority of the other reachable nodes lacks one of its blobs.
 pub fn check_departure(state: &State, members: &Members, node: NodeId) -> Result<(), Exception> {
     let others: Vec<_> = members
         .reachable

@@ -7,7 +7,7 @@ use quorate_core::state::{Cluster, ClusterStatus};
 
 use crate::context::Context;
 
-/// The cluster, which may be INACTIVE: what is left of it can still be read.
+/// Finds a cluster, even an INACTIVE one, whose remaining resources can still be read.
 pub fn existing<'a>(cx: &Context<'a>, text: Option<&str>) -> Result<&'a Cluster, Exception> {
     let name = named(cx, text)?;
     cx.state
@@ -15,7 +15,7 @@ pub fn existing<'a>(cx: &Context<'a>, text: Option<&str>) -> Result<&'a Cluster,
         .ok_or_else(Exception::cluster_not_found)
 }
 
-/// The cluster, if things may be put into it.
+/// Finds a cluster that is ACTIVE, and so accepts new resources.
 pub fn active<'a>(cx: &Context<'a>, name: &ClusterName) -> Result<&'a Cluster, Exception> {
     let cluster = cx
         .state
@@ -33,7 +33,7 @@ pub fn named(cx: &Context<'_>, text: Option<&str>) -> Result<ClusterName, Except
     name.map_err(|error| invalid_reference(&error))
 }
 
-/// A reference that can name nothing of ours.
+/// The error for a name or ARN that cannot refer to any resource here.
 pub fn invalid_reference(error: &ReferenceError) -> Exception {
     Exception::invalid_parameter(format!("Invalid identifier: {error}."))
 }

@@ -1,8 +1,8 @@
-//! How a resource is doing. The attention list is made of the conditions that need attention.
+//! The health of a resource. The attention list consists of the conditions that need an operator's attention.
 
 use serde::{Deserialize, Serialize};
 
-/// How urgent an item is. The list begins with the greatest.
+/// How urgent a condition is. The attention list shows the most severe first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -34,9 +34,9 @@ pub struct Condition {
     pub status: &'static str,
     /// The cause, and what to do; empty if the status says it all.
     pub detail: String,
-    /// Whether it is on the list.
+    /// Whether the condition appears on the attention list.
     pub needs_attention: bool,
-    /// Its place on the list.
+    /// Determines the condition's position on the attention list.
     pub severity: Severity,
 }
 

@@ -1,4 +1,4 @@
-//! What a handler is given, and what it returns.
+//! The inputs and outputs of handlers: the request's [`Context`], and a write's [`Intent`] and [`Outcome`].
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -16,21 +16,21 @@ use serde::Serialize;
 use crate::access::RightsCache;
 use crate::keychain::Keychain;
 
-/// The initial buffer of a response. Most are smaller.
+/// The initial capacity of a response buffer. Most responses are smaller.
 const BODY_BYTES: usize = 1024;
 
-/// Whoever signed a call, as far as operations are concerned.
+/// The principal that signed a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     /// `arn:aws:iam::ACCOUNT:user/NAME`.
     pub arn: String,
-    /// Twelve digits.
+    /// The twelve-digit account id.
     pub account: String,
-    /// The unique id beside the ARN.
+    /// The principal's unique id.
     pub user_id: String,
-    /// The key that signed, or by which the session was begun that did.
+    /// The access key that signed the request. For a session, the key that started the session.
     pub access_key_id: String,
-    /// What else authorization needs.
+    /// Further facts about the call that authorization uses.
     pub context: CallContext,
 }
 
@@ -45,7 +45,7 @@ impl Caller {
 pub struct Context<'a> {
     /// The replicated state.
     pub state: &'a State,
-    /// In a point-in-time read, the present state, which decides rights.
+    /// In a point-in-time read, the current state, which is used for authorization.
     pub present: Option<&'a State>,
     /// The region and account in ARNs.
     pub arn_scope: &'a ArnScope,
@@ -55,7 +55,7 @@ pub struct Context<'a> {
     pub model: Option<&'static Model>,
     /// The operation's name.
     pub operation: &'static str,
-    /// Ids of new resources derive from it, so that a retry creates the same ones.
+    /// The request id. The ids of new resources derive from it, so a retry creates the same resources.
     pub request: RequestId,
     /// The deployment's secret.
     pub keychain: &'a Keychain,
@@ -63,7 +63,7 @@ pub struct Context<'a> {
     pub rights: &'a RightsCache,
     /// Recently applied entries.
     pub history: &'a History,
-    /// By this node's clock; in a point-in-time read, the time of the state.
+    /// The current time on this node. In a point-in-time read, the time of the historical state.
     pub now: Millis,
     /// The machine's clock, which schedules follow. `now` never goes back, and so can be ahead of it.
     pub wall: Millis,
@@ -90,7 +90,7 @@ impl Context<'_> {
         self.arn_scope.instance(cluster, task.instance)
     }
 
-    /// Refuses an ARN that says another cluster than the call does.
+    /// Rejects an ARN whose cluster differs from the request's cluster.
     pub fn check_cluster(
         &self,
         named: Option<&ClusterName>,
@@ -112,9 +112,9 @@ pub enum Intent {
     Change(Command),
     /// Commit a command for some items of the request.
     ChangeSome {
-        /// For the valid items.
+        /// The command for the valid items.
         command: Command,
-        /// The other items.
+        /// The items that failed validation.
         failures: Vec<Failure>,
     },
     /// Place and start tasks.
@@ -126,7 +126,7 @@ pub enum Intent {
     },
     /// Transfer leadership to this node.
     HandOver(NodeId),
-    /// Nothing: an earlier attempt did it.
+    /// Do nothing, because an earlier attempt already executed the request.
     Already(Outcome),
 }
 

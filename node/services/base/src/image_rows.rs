@@ -1,10 +1,11 @@
-//! The registry's rows. Each refers to the next, so the state machine refuses to delete one that is still needed:
+//! The rows of the image registry. Each row refers to the next, so the state machine refuses to delete a row that is still needed:
 //!
 //! ```text
 //! tag -> image -> child image, layer -> blob
 //! ```
 //!
-//! Tags, images and layers are parts under the repository's name, each of its own kind, so that one key deletes all of a kind.
+//! The keys of tags, images and layers are parts under the repository's name. Each has its own row kind, so deleting one key
+//! deletes all of a repository's rows of that kind.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +48,7 @@ pub struct Encryption {
     pub kms_key: Option<String>,
 }
 
-/// A manifest. Its bytes are a blob, and one of its layers.
+/// An image manifest. The manifest's own bytes are stored as a blob, and count as one of its layers.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Image {
     pub digest: Digest,
@@ -55,11 +56,11 @@ pub struct Image {
     pub artifact_type: Option<String>,
     pub subject: Option<Digest>,
     pub manifest_bytes: u64,
-    /// Of its layers, or of the largest image in an index.
+    /// The total size of the layers. For an index, the size of its largest image.
     pub bytes: u64,
     pub pushed_at: Millis,
     pub was_pushed_by_digest: bool,
-    /// The last time that it was pushed again, as for another tag.
+    /// When the image was last pushed again, for example with another tag.
     pub retagged_at: Option<Millis>,
 }
 
@@ -71,14 +72,14 @@ pub struct Tag {
 /// Says that a repository has a blob. Access is decided by repository.
 #[derive(Serialize, Deserialize)]
 pub struct Layer {
-    /// Set while no image uses it.
+    /// When the layer may be garbage-collected. Set while no image uses it.
     pub collect_at: Option<Millis>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
-    /// In `repositoryUri`, whatever the client called.
+    /// The host in `repositoryUri`, regardless of the address that the client called.
     pub host: Option<String>,
     /// Account ids and host names that mean this registry in a task definition.
     pub aliases: BTreeSet<String>,
@@ -86,7 +87,7 @@ pub struct Settings {
     pub replication: Replication,
 }
 
-/// Only stored and returned. The model has validated the rules.
+/// The scanning configuration, which is only stored and returned. The model has validated its rules.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Scanning {
@@ -94,7 +95,7 @@ pub struct Scanning {
     pub rules: Vec<Value>,
 }
 
-/// As [`Scanning`].
+/// The replication configuration, which is only stored and returned.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Replication {
@@ -136,7 +137,7 @@ pub fn get<T: Resource>(state: &State, repository: &str, name: &str) -> Option<R
     Record::at(state, &key::<T>(repository, name))
 }
 
-/// All of them, by name.
+/// All tags, images or layers of a repository, sorted by name.
 pub fn all<'a, T: Resource>(
     state: &'a State,
     repository: &str,
@@ -154,7 +155,7 @@ pub fn image_count(state: &State, repository: &str) -> usize {
         .count()
 }
 
-/// `registry_id` is the request's.
+/// Finds a repository, and validates the request's `registry_id`.
 pub fn repository(
     cx: &Context<'_>,
     registry_id: Option<&String>,
@@ -186,7 +187,7 @@ pub fn check_registry(cx: &Context<'_>, id: Option<&String>) -> Result<(), Excep
     }
 }
 
-/// By digest or tag.
+/// Finds an image by digest or tag.
 pub fn image(state: &State, repository: &str, reference: &str) -> Option<Record<Image>> {
     match get::<Tag>(state, repository, reference) {
         Some(tag) => get(state, repository, tag.data.digest.as_str()),
@@ -212,7 +213,7 @@ impl Record<Image> {
             .collect()
     }
 
-    /// The digest of an index that lists it.
+    /// The digest of an index that lists this image.
     pub fn parent<'a>(&self, state: &'a State) -> Option<&'a str> {
         state
             .table()
@@ -244,7 +245,7 @@ impl Record<Image> {
         self.has_all(state, |digest| blob(state, self.id(), digest).is_some())
     }
 
-    /// With its tags.
+    /// Deletes the image and its tags.
     pub fn delete(&self, state: &State, changes: &mut Changes) {
         Record::<Tag>::referring(state, &self.key).for_each(|tag| changes.delete(&tag));
         changes.delete(self);

@@ -5,7 +5,7 @@ use quorate_core::state::{Cluster, Instance};
 
 use crate::context::Context;
 
-/// An instance of `cluster` by id or ARN. An ARN of another cluster is a mistake, a text that is neither names nothing.
+/// Finds an instance of `cluster` by id or ARN. An ARN of another cluster is an error. Text that is neither an id nor an ARN gives `None`.
 pub fn find<'a>(
     cx: &Context<'a>,
     cluster: &Cluster,
@@ -28,7 +28,7 @@ pub fn named<'a>(
     find(cx, cluster, text)?.ok_or_else(instance_not_found)
 }
 
-/// A container instance that does not exist, where one object was asked for.
+/// The error for a request that names a single container instance which does not exist.
 pub fn instance_not_found() -> Exception {
     Exception::invalid_parameter("The referenced container instance was not found.")
 }

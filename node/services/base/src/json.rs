@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-/// The items of a list; none of anything else.
+/// The items of an array, or an empty slice for any other value.
 pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A string; empty for anything else.
+/// The text of a string, or an empty string for any other value.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

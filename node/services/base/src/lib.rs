@@ -1,5 +1,9 @@
-//! What the handlers of all services share: their context, the rows of the registry, authorization, records, tags and quotas. It also has the
-//! types of the stored rows that several services read.
+//! The code that the handlers of all services share: the request context, operation definitions, authorization, records, tags and
+//! quotas. The crate also has the types of the stored rows that several services read.
+//!
+//! A *member* is a field of a request or response, as in AWS's API *models*. The *registry* lists every operation with its
+//! handler. The *generic table* is the key-value part of the replicated state, and a *record* is a typed row of it. A *part* is a
+//! child row that is deleted with its record. A *need* is an IAM permission that a call requires.
 //!
 //! Start with [`context`], then read [`typed`] and [`records`].
 #![expect(

@@ -5,12 +5,12 @@ use quorate_core::ids::NodeId;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{Block, NodeReply, Series};
 
-/// What the nodes said to one request.
+/// The nodes' replies to one request.
 #[derive(Default)]
 pub struct Replies {
-    /// Of those that answered.
+    /// The replies that arrived.
     pub replies: Vec<NodeReply>,
-    /// The others.
+    /// The nodes that did not reply.
     pub missing: Vec<NodeId>,
 }
 
@@ -34,13 +34,13 @@ impl Replies {
     }
 }
 
-/// The nodes of the cluster.
+/// Access to the log and metric stores of all nodes.
 #[async_trait::async_trait]
 pub trait Monitoring: Sync {
     /// Asks every node about what it holds.
     async fn ask_all(&self, request: Kind) -> Replies;
 
-    /// The first of `count` sequence numbers. They rise with time, and this node gives out each only once.
+    /// Reserves `count` sequence numbers and returns the first. The numbers increase with time, and this node never reuses one.
     fn reserve_sequence(&self, count: u64) -> u64;
 
     /// Stores a block on two nodes.

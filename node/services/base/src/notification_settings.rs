@@ -1,4 +1,4 @@
-//! The operator's settings: the mail server, the URL in links, and exceptions from the guard of URLs.
+//! The settings for notifications: the mail server, the URL in links, and the addresses that are exempt from the outbound guard.
 
 use http::Uri;
 use ipnet::IpNet;
@@ -49,7 +49,7 @@ pub struct MailServer {
     pub host: String,
     /// Its port.
     pub port: u16,
-    /// From its scheme.
+    /// The protection that the URL's scheme selects.
     pub security: MailSecurity,
     /// A user and a password.
     pub login: Option<(String, String)>,
@@ -62,7 +62,7 @@ impl Settings {
         state.table().read(ID).unwrap_or_default()
     }
 
-    /// Where subscribers reach the API. By default, at the node that sends.
+    /// The URL at which subscribers reach the API. The default is the sending node's address.
     pub fn public_url(&self, cx: &Context<'_>) -> String {
         let scheme = if security_settings::Settings::of(cx.state).is_closed {
             "https"
@@ -120,7 +120,8 @@ impl Settings {
     }
 }
 
-/// An absent member stays, and an empty one is reset. A new server has only the login that comes with it.
+/// The input of ConfigureNotifications. An absent member is unchanged, and an empty member is reset. Setting a new server
+/// discards the old login.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Request {
@@ -132,7 +133,7 @@ pub struct Request {
     allowed_addresses: Option<Vec<String>>,
 }
 
-/// ConfigureNotifications.
+/// Handles ConfigureNotifications.
 pub fn configure(
     cx: &Context<'_>,
     request: Request,
@@ -173,7 +174,7 @@ pub fn configure(
                 .or_else(|_| text.parse::<std::net::IpAddr>().map(IpNet::from))
                 .map_err(|_| {
                     Exception::invalid_parameter(format!(
-                        "{text:.64?} is no address and no range such as 10.0.0.0/24."
+                        "{text:.64?} is neither an IP address nor a range such as 10.0.0.0/24."
                     ))
                 })
         };
@@ -188,7 +189,7 @@ pub fn configure(
             || !parse_url(url).is_some_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
     }) {
         return Err(Exception::invalid_parameter(
-            "The public URL must be that of the API, such as https://quorate.example.com:6570.",
+            "The public URL must be the URL of the API, such as https://quorate.example.com:6570.",
         ));
     }
     if settings.smtp.is_some() || settings.login.is_some() {

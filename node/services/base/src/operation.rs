@@ -60,17 +60,17 @@ pub struct Operation {
     pub resource: &'static str,
     /// Further resources that it is authorized for, in the same form.
     pub other_resources: &'static [&'static str],
-    /// What answers it.
+    /// The operation's handler.
     pub handler: Handler,
     /// For a write, the state version that the leader must know to execute it.
     pub since: StateVersion,
     /// Whether the leader executes its calls one at a time, because concurrent ones would conflict on one row.
     pub is_serialized: bool,
-    /// Set if what it creates is only stored. It says what happens instead.
+    /// Set if the operation's resource is stored but has no effect. The text tells users what happens instead.
     pub without_effect: Option<&'static str>,
-    /// False for a member of the input that its handler refuses whatever its value.
+    /// Whether the handler supports a member of the input. It rejects an unsupported member regardless of its value.
     pub reads: fn(&str) -> bool,
-    /// A function, because the service also refers to its rows.
+    /// The operation's service. This is a function because the service also refers to its operations.
     owner: fn() -> &'static ServiceDefinition,
     is_audited: bool,
     is_point_in_time: bool,
@@ -104,7 +104,7 @@ pub enum Handler {
     Membership(MembershipFn, RespondFn),
     /// `ListNodes`, which the server answers by asking every node.
     Nodes,
-    /// `DescribeUpgrade`, answered in the same way.
+    /// `DescribeUpgrade`, which the server answers by asking every node.
     Upgrade,
     /// `DescribeAttention`: an expensive read, for which the server first asks every node.
     Attention,
@@ -114,14 +114,14 @@ pub enum Handler {
     WebIdentity,
 }
 
-/// Who has to answer.
+/// Which node must handle a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Any node whose state is as new as the call.
+    /// Any node, after a read barrier.
     Read,
     /// The leader.
     Write,
-    /// This node, as it is.
+    /// The called node, without a read barrier.
     Here,
 }
 
@@ -153,12 +153,13 @@ impl Operation {
         Self { since, ..self }
     }
 
-    /// Writes are audited by default. So must be a read that hands out credentials, secret values, a session or the whole state.
+    /// Sets whether the operation is audited. Writes are audited by default. A read must be audited if it returns credentials,
+    /// secret values, a session or the whole state.
     pub const fn audited(self, is_audited: bool) -> Self {
         Self { is_audited, ..self }
     }
 
-    /// Lets a read take `X-Quorate-At`. None that returns a secret's value or credentials may.
+    /// Lets a read accept `X-Quorate-At`. Never use this for a read that returns secret values or credentials.
     pub const fn point_in_time(self) -> Self {
         assert!(matches!(
             self.handler,

@@ -1,4 +1,4 @@
-//! The guard of every URL that a caller can make a node call. Pure.
+//! Guards against server-side request forgery: checks every URL that a caller can make a node connect to. The module does no I/O.
 //!
 //! A node checks each address that a name resolves to, connects to that address, and follows no redirect.
 
@@ -13,19 +13,19 @@ use crate::access::Subject;
 use crate::context::Context;
 use crate::notification_settings::Settings;
 
-/// Those of nodes and agents, unless they are configured otherwise.
+/// The default ports of nodes and agents.
 const DEFAULT_PORTS: RangeInclusive<u16> = 6570..=6579;
 
-/// Decides where a URL of a caller who is no administrator may lead.
+/// Decides which addresses a non-administrator's URL may resolve to.
 #[derive(Clone, Default)]
 pub struct Guard {
     allowed: Vec<IpNet>,
-    /// Each port of a node, with its address unless the node has a name.
+    /// The nodes' own ports. Each has the node's IP address, unless the node is known by a host name.
     own: Vec<(Option<IpAddr>, u16)>,
 }
 
 impl Guard {
-    /// With the nodes and the setting of this state.
+    /// Builds the guard from the nodes and the settings in `state`.
     #[must_use]
     pub fn of(state: &State) -> Self {
         let addresses = state
@@ -46,10 +46,11 @@ impl Guard {
         self.own.push((None, port));
     }
 
-    /// The error is a reason for the caller.
+    /// Checks an address. The error is a message for the caller.
     pub fn check(&self, address: SocketAddr) -> Result<(), String> {
         let (ip, port) = (canonical(address.ip()), address.port());
-        // A machine has addresses that the state does not know, so a port is refused everywhere. The web's ports cannot be.
+        // A machine can have addresses that the state does not know, so a node's port is rejected on every address. The standard
+        // web ports are too common for that.
         let is_own = |(host, own): &(Option<IpAddr>, u16)| {
             *own == port && (!matches!(port, 80 | 443) || *host == Some(ip))
         };
@@ -57,7 +58,7 @@ impl Guard {
             _ if self.allowed.iter().any(|range| range.contains(&ip)) => return Ok(()),
             _ if ip.is_loopback() || ip.is_unspecified() => "a loopback address",
             IpAddr::V4(ip) if ip.octets()[0] == 0 => "a loopback address",
-            // The second is the metadata service of Alibaba Cloud.
+            // 100.100.100.200 is the metadata service of Alibaba Cloud.
             IpAddr::V4(ip) if ip.is_link_local() || ip.octets() == [100, 100, 100, 200] => {
                 "a link-local address"
             }
@@ -113,7 +114,7 @@ pub fn host_and_port(url: &Uri) -> (&str, u16) {
     )
 }
 
-/// Whether the guard applies to a URL that this caller sets. One that is sure to fail is refused at once.
+/// Returns whether the guard applies to a URL that this caller sets. Rejects the URL at once if it is certain to fail the guard.
 pub fn admit(cx: &Context<'_>, url: &Uri) -> Result<bool, String> {
     if Subject::of(cx).is_unrestricted() {
         return Ok(false);

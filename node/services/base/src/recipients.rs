@@ -14,7 +14,7 @@ use crate::records::{Changes, Encrypted, Record, Resource};
 
 const URL_BYTES_MAX: usize = 2048;
 const STATUS_PART: &str = "status";
-/// A recipient's id begins with one of these.
+/// The prefixes of recipient ids.
 pub const ALERTS: &str = "alerts/";
 pub const HEARTBEAT: &str = "heartbeat/";
 pub const TOPIC: &str = "topic/";
@@ -42,13 +42,13 @@ impl Protocol {
 #[derive(Serialize, Deserialize)]
 pub struct Recipient {
     pub protocol: Protocol,
-    /// A webhook's URL is its credential.
+    /// Encrypted, because a webhook's URL is its credential.
     endpoint: Encrypted,
-    /// The endpoint without what may be secret.
+    /// The endpoint for display, without the parts that may be secret.
     pub label: String,
-    /// See [`outbound`].
+    /// Whether the endpoint must pass the [`outbound`] guard.
     pub is_guarded: bool,
-    /// The default for alerts.
+    /// The SNS subscription's attributes. A recipient of alerts has the default value.
     pub subscription: Subscription,
 }
 
@@ -63,11 +63,11 @@ pub struct Subscription {
     pub attributes: BTreeMap<String, String>,
     /// It was confirmed with `AuthenticateOnUnsubscribe`.
     pub is_authenticated: bool,
-    /// In its links, which need no signature.
+    /// The secret in the subscription's links, which work without a signature.
     pub token: String,
 }
 
-/// A part of its recipient, which only the controller writes.
+/// The delivery status, stored as a part of the recipient. Only the controller writes it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -76,7 +76,7 @@ pub struct Status {
     pub failures_in_row: u64,
     pub dropped: u64,
     pub dropped_at: Option<Millis>,
-    /// Of the last attempt.
+    /// Why the last attempt failed.
     pub failure: Option<String>,
 }
 
@@ -136,7 +136,7 @@ impl Record<Recipient> {
     }
 }
 
-/// With a host, and with a valid port or none.
+/// Parses a URL. It must have a host, and its port, if any, must be valid.
 pub fn parse_url(text: &str) -> Option<Uri> {
     let url: Uri = text
         .parse()
@@ -146,7 +146,7 @@ pub fn parse_url(text: &str) -> Option<Uri> {
     (split_login(&url).1 == host || url.port_u16().is_some()).then_some(url)
 }
 
-/// `USER:PASSWORD`, and the host with its port.
+/// Splits a URL's authority into `USER:PASSWORD` and the host with its port.
 pub fn split_login(url: &Uri) -> (Option<&str>, &str) {
     let authority = url.authority().map_or("", http::uri::Authority::as_str);
     authority
@@ -154,7 +154,7 @@ pub fn split_login(url: &Uri) -> (Option<&str>, &str) {
         .map_or((None, authority), |(login, host)| (Some(login), host))
 }
 
-/// RFC 5321's form without quotes.
+/// Validates an e-mail address against the unquoted form of RFC 5321.
 pub(crate) fn check_mail_address(text: &str) -> Result<(), Exception> {
     let consists_of = |part: &str, signs: &[u8]| {
         part.split('.').all(|word| {

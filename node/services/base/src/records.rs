@@ -34,7 +34,7 @@ pub struct Record<T> {
     pub expires_at: Option<Millis>,
     /// When the leader acts on it; see `quorate_services_automation::automation`.
     pub due_at: Option<Millis>,
-    /// `None` if it is new.
+    /// The row's version when it was read. `None` for a new record.
     version: Option<u64>,
 }
 
@@ -47,7 +47,7 @@ impl<T: Resource> Record<T> {
         Self::at(state, &RowKey::new(T::KIND, id))
     }
 
-    /// The stored one with other data, or else a new one.
+    /// The stored record with its data replaced, or a new record if none is stored.
     pub fn upsert(state: &State, id: &str, data: T) -> Self {
         match Self::get(state, id) {
             Some(old) => old.replaced(data),
@@ -55,7 +55,7 @@ impl<T: Resource> Record<T> {
         }
     }
 
-    /// Those whose id starts with `prefix`, in id order.
+    /// The records whose id starts with `prefix`, in id order.
     pub fn list<'a>(state: &'a State, prefix: &'a str) -> impl Iterator<Item = Self> + use<'a, T> {
         state
             .table()
@@ -63,7 +63,7 @@ impl<T: Resource> Record<T> {
             .filter_map(Self::of)
     }
 
-    /// The same for a list whose key is the id, without reading the earlier pages.
+    /// Like [`Self::list`], for a list that is paginated by id. Skips the earlier pages without reading them.
     pub fn resumed<'a>(
         state: &'a State,
         prefix: &'a str,
@@ -75,7 +75,7 @@ impl<T: Resource> Record<T> {
             .filter_map(Self::of)
     }
 
-    /// Those that refer to `to`, in id order.
+    /// The records that refer to `to`, in id order.
     pub fn referring<'a>(state: &'a State, to: &RowKey) -> impl Iterator<Item = Self> + use<'a, T> {
         state
             .table()
@@ -85,7 +85,7 @@ impl<T: Resource> Record<T> {
 }
 
 impl<T: DeserializeOwned> Record<T> {
-    /// A new one, of a type that several kinds of rows have.
+    /// A new record with an explicit key, for a type that several row kinds share.
     pub fn with_key(key: RowKey, data: T) -> Self {
         Self {
             key,
@@ -102,7 +102,7 @@ impl<T: DeserializeOwned> Record<T> {
         Self::of(state.table().get(key)?)
     }
 
-    /// For a request that succeeds if the row is absent, and must not if it is unreadable.
+    /// Returns `None` for an absent row and an error for an unreadable row. Use it where a request succeeds if the row is absent.
     pub fn try_at(state: &State, key: &RowKey) -> Result<Option<Self>, Exception> {
         let row = state.table().get(key);
         row.map(|row| Self::of(row).ok_or_else(|| unreadable(key)))
@@ -114,7 +114,7 @@ impl<T: DeserializeOwned> Record<T> {
         Self { data, ..self }
     }
 
-    /// `None` if the row is not of this type; see `quorate_services::attention::rows`.
+    /// Deserializes a row. Returns `None` if the row is not of this type; see `quorate_services::attention::rows`.
     pub fn of(row: &Row) -> Option<Self> {
         Some(Self {
             key: row.key.clone(),
@@ -131,7 +131,7 @@ impl<T: DeserializeOwned> Record<T> {
         &self.key.id
     }
 
-    /// One of the rows that are deleted with this resource.
+    /// Reads a part: a child row that is deleted with this resource.
     pub fn part<P: DeserializeOwned>(&self, state: &State, part: &str) -> Option<P> {
         state.table().get(&self.key.part(part))?.read()
     }
@@ -163,7 +163,7 @@ impl<T: DeserializeOwned> Record<T> {
     }
 }
 
-/// Whether the row exists and is not of the type `T`. What limits access must then limit it as far as it can.
+/// Whether the row exists but cannot be deserialized as `T`. Access checks must then fail closed.
 pub fn is_unreadable<T: DeserializeOwned>(state: &State, key: &RowKey) -> bool {
     state
         .table()
@@ -171,7 +171,7 @@ pub fn is_unreadable<T: DeserializeOwned>(state: &State, key: &RowKey) -> bool {
         .is_some_and(|row| row.read::<T>().is_none())
 }
 
-/// The error of a request that names such a row.
+/// The error for a request that names an unreadable row.
 pub fn unreadable(key: &RowKey) -> Exception {
     Exception::client(format!(
         "The record {key} exists, but this version cannot read it. See: quorate status"
@@ -221,7 +221,7 @@ impl Changes {
         self.0.deletes.push(key);
     }
 
-    /// Writes a row without content, so that of concurrent requests that do so, all but one run again.
+    /// Writes an empty row as an optimistic lock. If concurrent requests write the same row, all but one are retried.
     pub fn serialize_on(&mut self, state: &State, key: RowKey) {
         self.put(&Record::at(state, &key).unwrap_or_else(|| Record::with_key(key, Empty {})));
     }
@@ -251,7 +251,7 @@ impl Changes {
         self.0.puts.is_empty() && self.0.deletes.is_empty()
     }
 
-    /// For a change that no request waits for.
+    /// Converts the changes into a command, for background work that has no response.
     pub fn into_command(self) -> Command {
         Command::Transact(Box::new(self.0))
     }
@@ -308,7 +308,7 @@ fn associated_data(row: &RowKey) -> String {
     format!("{}\0{}\0{}", row.kind, row.id, row.part)
 }
 
-/// Refuses the first member that is set and that Quorate does not implement.
+/// Rejects the first member that is set and that Quorate does not implement.
 pub fn refuse_members(members: &[(&str, bool)]) -> Result<(), Exception> {
     match members.iter().find(|(_, is_set)| *is_set) {
         Some((member, _)) => Err(Exception::unsupported(member)),

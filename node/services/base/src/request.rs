@@ -1,4 +1,5 @@
-//! What handlers share for reading a generated request: AWS takes an empty string for an absent one, and no member is ignored.
+//! Helpers for reading generated request types. As in AWS, an empty string counts as absent. Unsupported members are rejected,
+//! never ignored.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{State, StateVersion, version};
@@ -21,7 +22,7 @@ pub trait Given {
     /// `None` if it is absent or empty.
     fn given(&self) -> Option<&str>;
 
-    /// `name` is the member's.
+    /// Returns the value, or an error that names the missing member `name`.
     fn required(&self, name: &str) -> Result<&str, Exception> {
         let missing = || {
             error(
@@ -58,13 +59,13 @@ impl Others {
         refuse_others(&self.0)
     }
 
-    /// The name of the first.
+    /// The name of the first such member.
     pub fn first(&self) -> Option<&String> {
         self.0.keys().next()
     }
 }
 
-/// Refuses a member of the input that `Q` has no field for. `false`, and an empty string or list, ask for nothing.
+/// Rejects a member of the input that `Q` has no field for. `false`, an empty string and an empty list count as unset.
 pub fn refuse_unread<Q: DeserializeOwned>(
     input: &Map<String, Value>,
     is_handled: impl Fn(&str) -> bool,
@@ -72,7 +73,7 @@ pub fn refuse_unread<Q: DeserializeOwned>(
     refuse_all_but(input, field_names::<Q>(), &is_handled)
 }
 
-/// `None` if `Q` is no struct with a fixed set of fields.
+/// The field names of `Q`, or `None` if `Q` is not a struct with fixed fields.
 pub(crate) fn field_names<Q: DeserializeOwned>() -> Option<&'static [&'static str]> {
     let mut fields = None;
     let _ = Q::deserialize(FieldNames(&mut fields));
@@ -99,7 +100,7 @@ pub(crate) fn refuse_all_but(
     }
 }
 
-/// Refuses the first member that is neither an empty string, list nor object.
+/// Rejects the first member that is not an empty string, list or object.
 pub fn refuse_others(others: &Map<String, Value>) -> Result<(), Exception> {
     let is_set = |value: &Value| *value != "" && *value != json!([]) && *value != json!({});
     others
@@ -142,7 +143,7 @@ pub fn validation(message: impl Into<String>) -> Exception {
     Exception::new(Kind::VALIDATION, message.into())
 }
 
-/// Refuses a member that is larger than `max` bytes as JSON.
+/// Rejects a member that is larger than `max` bytes as JSON.
 pub fn check_size(name: &str, value: &impl Serialize, max: usize) -> Result<(), Exception> {
     if quorate_resources::without_nulls(value).to_string().len() > max {
         return Err(validation(format!("{name} can have at most {max} bytes.")));
@@ -150,7 +151,7 @@ pub fn check_size(name: &str, value: &impl Serialize, max: usize) -> Result<(), 
     Ok(())
 }
 
-/// `PREFIX-` and 17 hex digits that follow from `seed`.
+/// An id of `PREFIX-` and 17 hex digits, derived from `seed`.
 pub fn derived_id(prefix: &str, seed: impl std::fmt::Display) -> String {
     format!(
         "{prefix}-{}",
@@ -158,7 +159,7 @@ pub fn derived_id(prefix: &str, seed: impl std::fmt::Display) -> String {
     )
 }
 
-/// Refuses a member that `is_used`, while a node would ignore it because it does not know `StateVersion::NOTIFICATIONS`.
+/// If `is_used`, rejects the request until all nodes support `StateVersion::NOTIFICATIONS`. An older node would ignore the member.
 pub fn check_upgraded(state: &State, is_used: bool) -> Result<(), Exception> {
     if is_used {
         check_version(state, StateVersion::NOTIFICATIONS)
@@ -171,7 +172,7 @@ pub fn check_version(state: &State, needed: StateVersion) -> Result<(), Exceptio
     version::admit(state, needed).map_err(|early| Exception::invalid_parameter(early.to_string()))
 }
 
-/// A UUID that follows from `seed`.
+/// A UUID derived from `seed`.
 pub fn derived_uuid(seed: impl std::fmt::Display) -> String {
     let bytes = Sha256::digest(seed.to_string())[..16]
         .try_into()
@@ -181,7 +182,7 @@ pub fn derived_uuid(seed: impl std::fmt::Display) -> String {
         .to_string()
 }
 
-/// Refuses a document that is stored without being applied, unless it is a JSON object.
+/// Rejects a document that is stored without being applied, unless it is a JSON object.
 pub fn check_json(code: &'static str, name: &str, text: &str) -> Result<(), Exception> {
     serde_json::from_str::<Map<String, Value>>(text)
         .map(drop)

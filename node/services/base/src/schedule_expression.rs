@@ -1,4 +1,4 @@
-//! AWS's schedule expressions: `cron(...)`, `rate(...)` and `at(...)`. Pure.
+//! AWS's schedule expressions: `cron(...)`, `rate(...)` and `at(...)`. The module does no I/O.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
@@ -36,7 +36,7 @@ impl Expression {
     pub fn parse(text: &str, zone: Option<&str>) -> Result<Self, String> {
         let zone = zone.map_or(Ok(TimeZone::UTC), |name| {
             TimeZone::get(name)
-                .map_err(|_| format!("{name:?} is no IANA time zone, such as Europe/Berlin"))
+                .map_err(|_| format!("{name:?} is not an IANA time zone, such as Europe/Berlin"))
         })?;
         match text
             .trim()
@@ -51,7 +51,7 @@ impl Expression {
                 .map_err(|_| {
                     "at() takes a date and a time, as in at(2030-01-31T18:00:00)".to_owned()
                 }),
-            _ => Err("it must be cron(...), rate(...) or at(...)".to_owned()),
+            _ => Err("the expression must be cron(...), rate(...) or at(...)".to_owned()),
         }
     }
 
@@ -76,7 +76,8 @@ impl Expression {
     }
 }
 
-/// Searches one UTC offset after the other. As in AWS, a local time that daylight saving skips does not occur, and one that it repeats occurs once.
+/// Searches each period of constant UTC offset in turn. As in AWS, a local time that daylight saving skips never fires, and a
+/// repeated local time fires once.
 fn first_match(cron: &Cron, zone: &TimeZone, is_hourly: bool, from: Millis) -> Option<Millis> {
     let mut from = Timestamp::from_second(from.0.div_ceil(1000) as i64).ok()?;
     loop {

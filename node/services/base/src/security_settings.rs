@@ -24,7 +24,7 @@ pub struct Settings {
     pub requires_roles: bool,
     /// The oldest generation of the CA that is trusted.
     pub first_trusted: usize,
-    /// The seed of each generation after the first, which derives from the key file.
+    /// The seed of each CA generation after the first. The first generation derives from the key file.
     pub rotated: Vec<Encrypted>,
     /// Each key of the key file that was put into use by a rotation, and when; the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -39,13 +39,13 @@ impl Resource for Settings {
 }
 
 impl Settings {
-    /// Those in force.
+    /// The current settings.
     #[must_use]
     pub fn of(state: &State) -> Self {
         Self::record(state).data
     }
 
-    /// Those of a cluster that `quorate init` founds.
+    /// The settings of a cluster that `quorate init` creates.
     #[must_use]
     pub fn founded() -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Settings {
         }
     }
 
-    /// The command that stores them in a cluster that has none.
+    /// The command that stores these settings in a cluster that has none yet.
     #[must_use]
     pub fn into_command(self) -> Command {
         let mut changes = Changes::default();
@@ -129,7 +129,7 @@ impl Settings {
             return Ok(());
         }
         Err(Exception::server(format!(
-            "The key file lacks the key {current}, which a rotation added. Copy that of another node."
+            "The key file lacks the key {current}, which a rotation added. Copy the key file from another node."
         )))
     }
 }

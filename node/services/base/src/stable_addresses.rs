@@ -12,7 +12,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::records::{Changes, Record};
 
-/// The search starts at a hash of `name`, so that what is deleted and created again gets the address that its clients have cached.
+/// Allocates a free address. The search starts at a hash of `name`, so a resource that is deleted and recreated gets the address
+/// that its clients have cached.
 pub fn allocate(state: &State, name: &str, changes: &mut Changes) -> Option<Ipv4Addr> {
     changes.serialize_on(state, RowKey::new("quorate:stable-addresses", "all"));
     let of_services =
@@ -26,7 +27,7 @@ pub fn allocate(state: &State, name: &str, changes: &mut Changes) -> Option<Ipv4
         .find(|address| !taken.contains(address))
 }
 
-/// Refuses a setting that a node from before stable addresses would ignore.
+/// Rejects a setting that a node from before stable addresses would ignore.
 pub fn check_version(state: &State) -> Result<(), Exception> {
     version::admit(state, StateVersion::ADDRESSES)
         .map_err(|early| Exception::invalid_parameter(early.to_string()))

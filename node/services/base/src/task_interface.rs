@@ -30,7 +30,7 @@ impl<'a> TaskInterface<'a> {
         uuid::Uuid::from_u128(self.task.id.as_u128()).to_string()
     }
 
-    /// The agent gives the interface the same one.
+    /// The MAC address. The agent assigns the same address to the real interface.
     pub fn mac(&self) -> String {
         self.address
             .octets()

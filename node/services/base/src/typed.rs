@@ -6,7 +6,8 @@
 //! fn create(cx: &Context<'_>, request: CreateRequest, changes: &mut Changes) -> Result<CreateResponse, Exception>
 //! ```
 //!
-//! A member that a request sets and its type lacks is refused by name, and the compiler warns of a field that no handler reads. So none is ignored.
+//! No member is silently ignored. A member that the request type lacks is rejected by name, and the compiler warns about a field
+//! that no handler reads.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -234,7 +235,7 @@ impl Call {
         changes: Changes,
     ) -> Result<Intent, Exception> {
         let response = self.prune(cx, response?)?;
-        // The handler took the row for absent, and the state machine would reject every attempt.
+        // The handler treated an unreadable row as absent, so the state machine would reject every attempt.
         if let Some(key) = changes
             .created()
             .find(|key| cx.state.table().get(key).is_some())

@@ -1,6 +1,6 @@
-//! Access keys, Quorate's own calls in IAM's words: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey.
+//! Quorate's own operations on access keys, named as in IAM: CreateAccessKey, ListAccessKeys, UpdateAccessKey and DeleteAccessKey.
 //!
-//! A key for a user that IAM does not know is an administrator's. The secret is returned once, to whoever made the key.
+//! If a key's user does not exist in IAM, the key has administrator rights. The secret is returned only once, when the key is created.
 
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
@@ -19,11 +19,11 @@ use serde::Deserialize;
 
 use crate::key_times;
 
-/// IAM: 1 to 64 characters.
+/// IAM's limit on the length of a user name.
 const USER_MAX: usize = 64;
 const ID_PREFIX: &str = "AKIA";
 const ID_LETTERS: usize = 16;
-/// As long as IAM's.
+/// The length of a secret, as in IAM.
 const SECRET_LETTERS: usize = 40;
 
 /// Base64 (RFC 4648), in which IAM's secrets are written.
@@ -35,18 +35,18 @@ struct AccessKeyRequest {
     access_key_id: String,
     user_name: Option<String>,
     status: String,
-    /// Refuse to make an administrator.
+    /// If set, the user must exist in IAM, so that the call cannot create an administrator.
     requires_user: bool,
 }
 
-/// An id and a secret that nobody can guess.
+/// Generates a random key id and secret.
 pub fn fresh() -> (String, String) {
     let id = letters::<32, ID_LETTERS>(ID_ALPHABET);
     let secret = letters::<64, SECRET_LETTERS>(OF_SECRETS);
     (format!("{ID_PREFIX}{id}"), secret)
 }
 
-/// Letters of an alphabet whose length divides 256.
+/// Random characters from `alphabet`, whose length must divide 256.
 fn letters<const KINDS: usize, const COUNT: usize>(alphabet: &[u8; KINDS]) -> String {
     let drawn = entropy::bytes::<COUNT>().into_iter();
     drawn
@@ -54,7 +54,7 @@ fn letters<const KINDS: usize, const COUNT: usize>(alphabet: &[u8; KINDS]) -> St
         .collect()
 }
 
-/// CreateAccessKey `{"userName": ...}`: a key for a user, whom it makes. Two for each user.
+/// CreateAccessKey `{"userName": ...}`: creates a key, and implicitly its user. A user can have at most two keys.
 pub fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: AccessKeyRequest = input.read()?;
     let user = asked.user_name.unwrap_or_default();
@@ -85,7 +85,7 @@ pub fn creation(cx: &Context<'_>, user: String) -> Intent {
     }))
 }
 
-/// The key with its secret. A retry under the same request id gets the same.
+/// Renders the key with its secret. A retry with the same request id gets the same key.
 pub fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let (key, secret) = with_secret(cx, outcome)?;
     Ok(json_body(&admin::OneAccessKey {
@@ -104,14 +104,14 @@ pub fn with_secret<'a>(
     let secret = cx.keychain.open(&key.id, &key.secret);
     let secret = secret.map_err(|error| {
         Exception::server(format!(
-            "The secret of {} is {error}: this node's key file is not the deployment's. The key exists; delete it and try at another node.",
+            "The secret of {} is {error}: this node's key file is not the deployment's. The key exists; delete it, and create a new key through another node.",
             key.id
         ))
     })?;
     Ok((key, secret))
 }
 
-/// ListAccessKeys, of one user with `{"userName": ...}`. Keys in the settings of nodes are not among them.
+/// ListAccessKeys: lists all keys, or one user's keys with `{"userName": ...}`. Keys in the nodes' settings are not listed.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let asked: AccessKeyRequest = input.read()?;
     let wanted = |key: &&AccessKey| {
@@ -171,7 +171,7 @@ pub fn deletion(cx: &Context<'_>, id: String) -> Intent {
     }))
 }
 
-/// The key as it is, or was.
+/// Renders the key that was updated or deleted.
 pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let access_key = shown_with_times(cx, of(outcome)?);
     Ok(json_body(&admin::OneAccessKey { access_key }))
@@ -210,7 +210,7 @@ fn check_user(user: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-/// What the state refused.
+/// Converts the state machine's rejection into an API error.
 pub fn refused(rejection: &AccessKeyRejection) -> Exception {
     let kind = match rejection {
         AccessKeyRejection::NotFound(_) => Kind::ResourceNotFound,
@@ -222,9 +222,9 @@ pub fn refused(rejection: &AccessKeyRejection) -> Exception {
     };
     let advice = match rejection {
         AccessKeyRejection::TooMany(_) => "; delete one first",
-        AccessKeyRejection::Last(_) => "; make another one first",
+        AccessKeyRejection::Last(_) => "; create another key first",
         AccessKeyRejection::OtherKeyFile { .. } => {
-            ": the leader's key file is not the deployment's; copy that of another node"
+            ": the leader's key file is not the deployment's; copy the key file from another node"
         }
         _ => "",
     };

@@ -15,10 +15,10 @@ use serde::Deserialize;
 
 use crate::access_keys;
 
-/// Each record of a use is an entry in the log.
+/// A key's use is recorded at most this often, because each record is an entry in the Raft log.
 const USE_PRECISION_MS: u64 = 15 * 60_000;
 const TTL_MAX_S: u64 = 10 * 366 * 86_400;
-/// In one call of `RecordAccessKeyUse`.
+/// The maximum number of keys in one `RecordAccessKeyUse` call.
 pub const KEYS_MAX: usize = 1000;
 
 fn put(state: &State, key: RowKey, at: Millis, changes: &mut Changes) {
@@ -52,7 +52,7 @@ pub struct ExpireRequest {
     ttl_seconds: Option<u64>,
 }
 
-/// ExpireAccessKey. A key that has expired stays so, with all that was issued with it.
+/// Handles ExpireAccessKey. Expiry is permanent, both for the key and for everything that was issued with it.
 pub fn expire(
     cx: &Context<'_>,
     request: ExpireRequest,
@@ -71,7 +71,7 @@ pub fn expire(
         .is_some_and(|ttl| !(1..=TTL_MAX_S).contains(&ttl))
     {
         return Err(Exception::invalid_parameter(
-            "A key can expire in one second to ten years.",
+            "A key's lifetime must be between one second and ten years.",
         ));
     }
     let (row, at) = (

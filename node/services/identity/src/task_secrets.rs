@@ -34,7 +34,7 @@ pub(crate) fn need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need
     }
 }
 
-/// With the condition keys of the `GetSecretValue` that the reference stands for.
+/// The permission to read a secret, with the condition keys of the equivalent `GetSecretValue` call.
 fn secret_need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
     let (id, options) = secrets::split_reference(reference);
     let option = |place: usize| options.get(place).copied().filter(|text| !text.is_empty());
@@ -52,7 +52,8 @@ fn secret_need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
     need
 }
 
-/// The same for a launch, whose tasks may start much later. By then a bare name may have come to mean the secret and not the parameter.
+/// The permissions that a launch needs for a reference. Its tasks may start much later, when a bare name may resolve to a secret
+/// instead of a parameter.
 pub fn needs_at_launch(state: &State, arn_scope: &ArnScope, reference: &str) -> Vec<Need> {
     let now = need(state, arn_scope, reference);
     let may_change = now.action == GET_PARAMETER

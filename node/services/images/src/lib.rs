@@ -1,6 +1,6 @@
-//! The handlers of ECR.
+//! The handlers of Amazon ECR, the API of the cluster's image registry.
 //!
-//! Each AWS service is a folder. Start with its `mod.rs`, which lists its operations.
+//! Start with `ecr/mod.rs`, which lists the operations.
 #![expect(
     missing_docs,
     reason = "items are public for the other crates of the services"

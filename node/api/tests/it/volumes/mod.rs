@@ -71,7 +71,7 @@ fn serve(api: &mut TestApi, name: &str, before: &str) {
         json!({"serviceName": name, "taskDefinition": name, "desiredCount": 1}),
     );
     api.wait(0);
-    api.all_well();
+    api.settle_tasks();
 }
 
 fn snapshot_of(step: &VolumeStep) -> String {
@@ -94,7 +94,7 @@ impl Site {
         site
     }
 
-    /// A second cluster with this state: a restored one, or without `mode` a clone of the node's disk.
+    /// Creates a second cluster from this state. With `mode` it is a restored cluster, and without `mode` a clone of the node's disk.
     fn fork(&self, mode: Option<Mode>) -> Self {
         let mut api = TestApi {
             state: self.api.state.clone(),
@@ -169,12 +169,12 @@ impl Site {
         )
     }
 
-    /// Goes on until an agent has to do something.
+    /// Advances the job until an agent has a step to run.
     fn next_step(&mut self) -> Option<(InstanceId, VolumeStep)> {
         for _ in 0..10 {
             self.api.skip_ms(1000);
             self.api.wait(0);
-            self.api.all_well();
+            self.api.settle_tasks();
             let (cx, mut mint) = (
                 self.api.context(find("ecs", "RunTask").unwrap()),
                 self.api.mint.clone(),

@@ -1,4 +1,4 @@
-//! What a restored cluster does about the work and the schedules in its state.
+//! Tests how a restored cluster handles the unfinished work and the schedules in its state.
 
 use quorate_api::records::Changes;
 use quorate_api::volumes::listing::{self, Listed};

@@ -1,4 +1,5 @@
-//! Two clusters that began with one state use one destination, with real repositories. Every backup that either calls good restores.
+//! Tests two clusters that start from the same state and share a destination, with real repositories. Every backup that either
+//! cluster lists as good must be restorable.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ impl Served {
         work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T,
     ) -> io::Result<T> {
         let descriptor = &self.1.descriptor;
-        // With a key file present, none is made, which would take a second of scrypt.
+        // Provide a restic key file, because generating one would take a second of scrypt.
         let new = || {
             (
                 descriptor.clone(),
@@ -143,7 +144,7 @@ impl Cluster {
         Record::get(&self.site.api.state, "default/data").unwrap()
     }
 
-    /// Any call may be refused.
+    /// Performs one action. The cluster may reject any of the calls.
     fn make(&mut self, chosen: Move) {
         match chosen {
             Move::Work(content) => {
@@ -405,7 +406,7 @@ fn a_restored_cluster_finds_newer_backups_and_expires_them_a_week_after_taking_o
             restored.make(Move::Wait);
             restored.work(0);
         }
-        // A state without any backup cannot know that its copy continues the last one, so that one is pinned.
+        // A state without backups cannot know that its copy continues from the last backup, so that backup is pinned.
         let pinned = &[3][usize::from(backups_before)..];
         assert_eq!(restored.restore_all(), [pinned, &[6, 7]].concat());
         original.list();

@@ -1,4 +1,4 @@
-//! ReadAuditLog: the newest lines that match, of all nodes.
+//! ReadAuditLog: returns the newest matching lines from the audit logs of all nodes.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -11,7 +11,7 @@ use quorate_services_base::monitoring::Monitoring;
 use serde::Deserialize;
 
 const LIMIT_DEFAULT: u32 = 100;
-/// A line has at most 8 KiB, and each node sends this many.
+/// Limits the size of a response: a line has at most 8 KiB, and each node sends up to this many lines.
 const LIMIT_MAX: u32 = 500;
 const FILTER_MAX: usize = 1024;
 
@@ -41,7 +41,7 @@ pub(super) async fn read(
         || !["", "allow", "deny"].contains(&request.decision.as_str())
     {
         return Err(Exception::invalid_parameter(format!(
-            "limit must be 1 to {LIMIT_MAX}, and decision allow or deny."
+            "limit must be between 1 and {LIMIT_MAX}, and decision must be allow or deny."
         )));
     }
     if request.end_time.is_some_and(|end| end < request.start_time) {
@@ -57,7 +57,7 @@ pub(super) async fn read(
             action: request.action.trim_matches('*').to_ascii_lowercase(),
             resource: request.resource,
             decision: request.decision,
-            // One more tells whether there are older ones.
+            // The extra line shows whether older lines exist.
             limit: limit + 1,
         }))
         .await;

@@ -1,4 +1,4 @@
-//! DescribeChanges, Quorate's own: what is different between two moments, and whose calls made it so.
+//! DescribeChanges, a Quorate extension: shows what changed between two points in time, and whose calls caused each change.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -24,11 +24,11 @@ use serde_json::{Value, json};
 use super::causes::cause_name;
 use super::past;
 
-/// Objects in one answer; what is left out is counted.
+/// The maximum number of objects in a response. Further objects are only counted.
 const SHOWN_MAX: usize = 500;
-/// Causes of one of them: the newest, and the first.
+/// The maximum number of causes that are shown for one object.
 const CAUSES_MAX: usize = 10;
-/// Members that change with everything else.
+/// Members that the comparison ignores, because they change whenever anything else does.
 const NOISE: [&str; 2] = ["version", "events"];
 
 #[derive(Default, Deserialize)]
@@ -40,7 +40,7 @@ struct DescribeChangesRequest {
     without_tasks: bool,
 }
 
-/// DescribeChanges: `from` a moment `to` another, or now.
+/// Handles DescribeChanges. Compares the state at `from` with the state at `to`, which defaults to now.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let asked: DescribeChangesRequest = input.read()?;
     let cluster = asked
@@ -59,7 +59,7 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
     };
     if is_reversed {
         return Err(Exception::invalid_parameter(
-            "from is later than to: exchange them.",
+            "from is later than to. Swap the two values.",
         ));
     }
     let (before, passed) = cx.history.encoded_between(from, to).map_err(past::gone)?;
@@ -79,7 +79,7 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
     }))
 }
 
-/// Compares the objects that the entries touched. Those after the first [`SHOWN_MAX`] differences are only counted.
+/// Compares the objects that the log entries touched. After [`SHOWN_MAX`] differences, the rest are only counted.
 fn differences(
     cx: &Context<'_>,
     states: [&State; 2],
@@ -153,7 +153,8 @@ fn difference(was: Option<Object>, is: Option<Object>) -> Option<admin::Change> 
     })
 }
 
-/// Of many causes the newest, the first, and the newest API calls between them, which the scheduler's steps would otherwise hide.
+/// Shortens a long list of causes. Keeps the newest cause, the first cause, and the newest API calls between them, which the
+/// scheduler's steps would otherwise crowd out.
 fn newest_first<T>(mut causes: Vec<T>, is_call: impl Fn(&T) -> bool) -> Vec<T> {
     if causes.len() > CAUSES_MAX {
         let older: Vec<T> = causes.drain(1..=causes.len() - CAUSES_MAX).collect();
@@ -166,7 +167,7 @@ fn newest_first<T>(mut causes: Vec<T>, is_call: impl Fn(&T) -> bool) -> Vec<T> {
     causes
 }
 
-/// Notes where two values differ, by the way there.
+/// Adds each difference between two JSON values to `found`, with its path.
 fn compare(path: String, was: &Value, is: &Value, found: &mut Vec<admin::ChangedMember>) {
     match (was, is) {
         _ if was == is => {}
@@ -231,11 +232,11 @@ fn cause(item: &Item, index: u64, at: Millis) -> admin::ChangeCause {
     }
 }
 
-/// The command's name in the code, most of which are operations of ECS.
+/// The name of the command's variant. Most variants are named after ECS operations.
 fn name(command: &Command) -> String {
-    /// Takes letters, and ends the writing at anything else.
-    struct Word(String);
-    impl fmt::Write for Word {
+    /// A writer that collects letters, and fails at the first other character.
+    struct VariantName(String);
+    impl fmt::Write for VariantName {
         fn write_str(&mut self, text: &str) -> fmt::Result {
             let letters = text.chars().take_while(char::is_ascii_alphabetic);
             self.0.extend(letters);
@@ -245,13 +246,13 @@ fn name(command: &Command) -> String {
             }
         }
     }
-    let mut word = Word(String::new());
-    // An error is how it ends.
-    let _ = write!(word, "{command:?}");
-    word.0
+    let mut variant = VariantName(String::new());
+    // The error is expected: it stops formatting after the variant's name.
+    let _ = write!(variant, "{command:?}");
+    variant.0
 }
 
-/// Something that changes, as its Describe call shows it.
+/// A resource that can change, in the form that its Describe call returns.
 struct Object {
     arn: String,
     shown: Value,

@@ -17,7 +17,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 const SEALED_AS: &str = "console token";
-/// Rows of one access key. Any key can add them, and each stays until its token expires.
+/// The maximum number of revoked tokens per access key. Any key can add such rows, and each row stays until its token expires.
 const REVOKED_MAX: usize = 1000;
 /// A row outlives its token by this much, for nodes whose clocks are behind.
 const CLOCK_MARGIN_MS: u64 = 3_600_000;
@@ -45,9 +45,9 @@ impl Purpose {
 /// The content of a link or a cookie.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Token {
-    /// Random. That of a session is also its CSRF token.
+    /// A random id. A session's id is also its CSRF token.
     pub id: String,
-    /// The key whose rights it has.
+    /// The access key whose permissions the token carries.
     pub access_key_id: String,
     #[serde(default)]
     key: Option<KeyStamp>,
@@ -156,7 +156,7 @@ pub(super) fn create_link(
 
 #[derive(Deserialize)]
 pub(super) struct RevokeRequest {
-    /// In an object, which the audit log masks.
+    /// Wrapped in an object, because the audit log masks objects.
     token: TokenText,
 }
 

@@ -1,4 +1,5 @@
-//! DescribePlacement, Quorate's own: why a task is where it is, or where the next task of a service would go; a row for each instance.
+//! DescribePlacement, a Quorate extension: explains why a task was placed on its instance, or where a service's next task would
+//! go. The response has one row for each instance.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -16,7 +17,7 @@ use serde::Deserialize;
 
 use crate::attention::services::{condition, describe_failure};
 
-/// Events that are shown with a service: what it said last is most likely about what is asked.
+/// How many of a service's newest events are shown. They are the most likely to explain its placement.
 const EVENTS_SHOWN: usize = 5;
 
 #[derive(Default, Deserialize)]
@@ -27,7 +28,7 @@ struct DescribePlacementRequest {
     service: Option<String>,
 }
 
-/// DescribePlacement.
+/// Handles DescribePlacement.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let asked: DescribePlacementRequest = input.read()?;
     let cluster = clusters::existing(cx, asked.cluster.as_deref())?;
@@ -74,7 +75,7 @@ fn of_task(cx: &Context<'_>, cluster: &Cluster, text: &str) -> Result<admin::Pla
     })
 }
 
-/// A task in PROVISIONING: what it waits for.
+/// Explains what a task in PROVISIONING is waiting for.
 fn of_waiting(
     cx: &Context<'_>,
     cluster: &Cluster,
@@ -102,11 +103,11 @@ fn of_waiting(
 
 fn not_explained() -> Exception {
     Exception::client(
-        "The placement of the task can not be explained: its definition or its capacity provider is gone.",
+        "The placement of the task cannot be explained, because its task definition or its capacity provider was deleted.",
     )
 }
 
-/// What has to be said so that the rows are not misread.
+/// Caveats that the reader needs to interpret the rows correctly.
 fn notes(task: &Task, why: &Explained, is_kept: bool) -> Vec<&'static str> {
     let mut notes = Vec::new();
     if !is_kept {
@@ -118,14 +119,14 @@ fn notes(task: &Task, why: &Explained, is_kept: bool) -> Vec<&'static str> {
         .is_some_and(|one| one.instance == task.instance);
     match why.chooser {
         Chooser::Placement if is_kept && !is_best => notes.push(
-            "On the state at commit time another instance would have been chosen: the state changed after the decision, or \
+            "When the placement was committed, another instance was a better fit. Either the state changed after the decision, or \
              the scheduler moved the task on purpose.",
         ),
         Chooser::Placement => {}
         Chooser::Caller => notes.push("The caller named the instance (StartTask)."),
         Chooser::Daemon => notes.push(DAEMON),
         Chooser::Unknown => notes.push(
-            "The request's placement rules are no longer known. Only those of the task definition are shown.",
+            "The request's placement rules are no longer known. Only the rules of the task definition are shown.",
         ),
     }
     notes
@@ -147,13 +148,13 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
     };
     let primary = service.primary();
     if primary.is_some_and(|one| one.rollout == Rollout::Failed) {
-        notes.push("Its deployment has failed and starts no more tasks.");
+        notes.push("The service's deployment has failed and starts no more tasks.");
     }
     if next.is_some_and(|(why, _)| why.chooser == Chooser::Daemon) {
         notes.push(DAEMON);
     }
     if state.waiting_of(key).next().is_some() {
-        notes.push("Tasks that wait in PROVISIONING for room with their capacity provider are pending and missing.");
+        notes.push("Tasks that wait in PROVISIONING for capacity from their provider are counted both as pending and as missing.");
     }
     let failing = primary.filter(|one| one.failed_in_row > 0);
     let failure = failing.and_then(|one| state.last_failed_task(key, one.id));
@@ -162,8 +163,8 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
     let failure = failure.or_else(|| crash_loop.map(|it| it.detail));
     notes.extend(failure.as_deref());
     let counts = Counts::of(state, service, None);
-    let said = service.said.iter();
-    let said = said.filter(|one| one.topic != Topic::SteadyState);
+    let obstacles = service.said.iter();
+    let obstacles = obstacles.filter(|one| one.topic != Topic::SteadyState);
     let events = state.events_of(key).take(EVENTS_SHOWN);
     let event = |one: &ServiceEvent| admin::ServiceEvent {
         id: event_id(one),
@@ -177,14 +178,14 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
         running_count: Some(counts.running),
         pending_count: Some(counts.pending),
         missing_count: Some(forecast::missing(state, key)),
-        blocked: Some(said.map(|one| one.message.clone()).collect()),
+        blocked: Some(obstacles.map(|one| one.message.clone()).collect()),
         events: Some(events.map(event).collect()),
         notes: notes.into_iter().map(str::to_owned).collect(),
         ..answer
     }
 }
 
-/// What both have: rules, rows, and who is chosen.
+/// The part of the response that tasks and services share: the rules, the rows and the chosen instance.
 fn shown(cx: &Context<'_>, cluster: &Cluster, why: &Explained) -> admin::Placement {
     let host = cx.state.fargate_host(&cluster.name);
     admin::Placement {

@@ -1,5 +1,7 @@
-//! DescribePlan, Quorate's own: what would come of a drain, a scaling, a loss, a deployment or a rebalancing. The change is what the operation
-//! for it would propose, made on a copy of the state; nothing is proposed.
+//! DescribePlan, a Quorate extension: previews a drain, a scaling, a loss of instances, a deployment or a rebalancing.
+//!
+//! The handler builds the command that the real operation would propose, and applies it to a copy of the state. Nothing is
+//! proposed to Raft.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -18,7 +20,7 @@ use quorate_services_ecs::ecs::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// As many as UpdateContainerInstancesState takes.
+/// The same limit as in UpdateContainerInstancesState.
 const DRAINED_MAX: usize = 10;
 
 #[derive(Default, Deserialize)]
@@ -64,16 +66,16 @@ struct Rebalance {
     service: String,
 }
 
-/// A change that is thought of.
-struct Thought {
-    /// What it is made on.
+/// A hypothetical change.
+struct Scenario {
+    /// The copy of the state that the change is applied to.
     state: State,
     commands: Vec<Command>,
     /// Instances that are to become empty.
     emptied: Vec<InstanceId>,
 }
 
-/// DescribePlan.
+/// Handles DescribePlan.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let wanted: DescribePlanRequest = input.read()?;
     let cluster = clusters::existing(cx, wanted.cluster.as_deref())?;
@@ -86,34 +88,48 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
         rebalance,
         ..
     } = wanted;
-    let thought = match (drain, scale, lose, deploy, rebalance) {
-        (Some(drain), None, None, None, None) => drains(cx, cluster, &drain)?,
-        (None, Some(scale), None, None, None) => scales(cx, cluster, &scale)?,
-        (None, None, Some(lose), None, None) => loses_some(cx, cluster, &lose)?,
-        (None, None, None, Some(deploy), None) => deploys(cx, cluster, deploy)?,
-        (None, None, None, None, Some(rebalance)) => rebalances(cx, cluster, &rebalance)?,
+    let scenario = match (drain, scale, lose, deploy, rebalance) {
+        (Some(drain), None, None, None, None) => drain_scenario(cx, cluster, &drain)?,
+        (None, Some(scale), None, None, None) => scale_scenario(cx, cluster, &scale)?,
+        (None, None, Some(lose), None, None) => loss_scenario(cx, cluster, &lose)?,
+        (None, None, None, Some(deploy), None) => deploy_scenario(cx, cluster, deploy)?,
+        (None, None, None, None, Some(rebalance)) => rebalance_scenario(cx, cluster, &rebalance)?,
         _ => {
             return Err(Exception::invalid_parameter(
                 "Exactly one of drain, scale, lose, deploy and rebalance must be given.",
             ));
         }
     };
-    let mut mint = mint(cx.request);
-    let (name, change) = (&cluster.name, &thought.commands);
+    let mut id_generator = id_generator(cx.request);
+    let (name, change) = (&cluster.name, &scenario.commands);
     let (policy, now) = (cx.policy, cx.now);
-    let come = forecast(&thought.state, name, change, policy, now, &mut mint);
-    let come = come.map_err(|why| refusals::rejection(&why, &thought.state, cx.arn_scope))?;
-    Ok(render::body(&answer(cx, cluster, &thought, &come)))
+    let predicted = forecast(
+        &scenario.state,
+        name,
+        change,
+        policy,
+        now,
+        &mut id_generator,
+    );
+    let predicted =
+        predicted.map_err(|why| refusals::rejection(&why, &scenario.state, cx.arn_scope))?;
+    Ok(render::body(&render_plan(
+        cx, cluster, &scenario, &predicted,
+    )))
 }
 
-/// Ids of tasks that there will never be; the same for the same call.
-fn mint(request: RequestId) -> IdGenerator {
+/// Generates ids for the tasks that exist only in the preview. The same request gets the same ids.
+fn id_generator(request: RequestId) -> IdGenerator {
     let mut seed = [0; 32];
     seed[..16].copy_from_slice(&request.as_u128().to_be_bytes());
     IdGenerator::new(seed)
 }
 
-fn drains(cx: &Context<'_>, cluster: &Cluster, drain: &Drain) -> Result<Thought, Exception> {
+fn drain_scenario(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    drain: &Drain,
+) -> Result<Scenario, Exception> {
     check_list(
         "Container instances",
         &drain.container_instances,
@@ -122,7 +138,7 @@ fn drains(cx: &Context<'_>, cluster: &Cluster, drain: &Drain) -> Result<Thought,
     let named = drain.container_instances.iter();
     let named = named.map(|text| instances::named(cx, cluster, text).map(|one| one.id));
     let emptied: Vec<InstanceId> = named.collect::<Result<_, _>>()?;
-    Ok(Thought {
+    Ok(Scenario {
         state: cx.state.clone(),
         commands: vec![Command::SetDraining {
             instances: emptied.clone(),
@@ -132,7 +148,7 @@ fn drains(cx: &Context<'_>, cluster: &Cluster, drain: &Drain) -> Result<Thought,
     })
 }
 
-fn loses_some(cx: &Context<'_>, cluster: &Cluster, lose: &Lose) -> Result<Thought, Exception> {
+fn loss_scenario(cx: &Context<'_>, cluster: &Cluster, lose: &Lose) -> Result<Scenario, Exception> {
     let Lose { attribute, value } = lose;
     let commands = loses(cx.state, &cluster.name, attribute, value);
     if commands.is_empty() {
@@ -140,38 +156,50 @@ fn loses_some(cx: &Context<'_>, cluster: &Cluster, lose: &Lose) -> Result<Though
             "No container instance of the cluster has the attribute {attribute} with the value {value}."
         )));
     }
-    Ok(Thought {
+    Ok(Scenario {
         state: cx.state.clone(),
         commands,
         emptied: Vec::new(),
     })
 }
 
-fn scales(cx: &Context<'_>, cluster: &Cluster, scale: &Scale) -> Result<Thought, Exception> {
+fn scale_scenario(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    scale: &Scale,
+) -> Result<Scenario, Exception> {
     let change = json!({"service": scale.service, "desiredCount": scale.desired_count});
-    updated(cx, cluster, change)
+    update_scenario(cx, cluster, change)
 }
 
-/// Whoever rebalances is looked at again by the same call.
-fn rebalances(
+/// Previews a rebalancing. The same update also re-evaluates a service that already has rebalancing enabled.
+fn rebalance_scenario(
     cx: &Context<'_>,
     cluster: &Cluster,
     rebalance: &Rebalance,
-) -> Result<Thought, Exception> {
+) -> Result<Scenario, Exception> {
     let change = json!({"service": rebalance.service, "availabilityZoneRebalancing": "ENABLED"});
-    updated(cx, cluster, change)
+    update_scenario(cx, cluster, change)
 }
 
-fn updated(cx: &Context<'_>, cluster: &Cluster, change: Value) -> Result<Thought, Exception> {
-    Ok(Thought {
+fn update_scenario(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    change: Value,
+) -> Result<Scenario, Exception> {
+    Ok(Scenario {
         state: cx.state.clone(),
         commands: vec![update(cx, cluster, change)?],
         emptied: Vec::new(),
     })
 }
 
-/// The definition is registered on the copy only.
-fn deploys(cx: &Context<'_>, cluster: &Cluster, deploy: Deploy) -> Result<Thought, Exception> {
+/// Previews a deployment. The task definition is registered only in the copy of the state.
+fn deploy_scenario(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    deploy: Deploy,
+) -> Result<Scenario, Exception> {
     services::named(cx, cluster, &deploy.service)?;
     let input = checked("RegisterTaskDefinition", &deploy.task_definition)?;
     let register = command(definitions::register(cx, input)?)?;
@@ -188,21 +216,21 @@ fn deploys(cx: &Context<'_>, cluster: &Cluster, deploy: Deploy) -> Result<Though
     };
     let change = json!({"service": deploy.service, "taskDefinition": id.to_string()});
     let commands = vec![update(&after, cluster, change)?];
-    Ok(Thought {
+    Ok(Scenario {
         state,
         commands,
         emptied: Vec::new(),
     })
 }
 
-/// What UpdateService would propose.
+/// The command that UpdateService would propose.
 fn update(cx: &Context<'_>, cluster: &Cluster, mut change: Value) -> Result<Command, Exception> {
     change["cluster"] = cluster.name.as_str().into();
     let input = checked("UpdateService", &change)?;
     command(services::update(cx, input)?)
 }
 
-/// The input of an operation that did not come through a listener.
+/// Validates the input of an operation that is called internally, and so has not passed the API listener.
 fn checked(operation: &str, input: &Value) -> Result<Input, Exception> {
     model::validate_input(operation, input)?;
     Input::parse(Some(model::ecs()), operation, input.to_string().as_bytes())
@@ -235,24 +263,37 @@ fn apply_locally(
     outcome.map_err(|why| refusals::rejection(&why, state, cx.arn_scope))
 }
 
-fn answer(cx: &Context<'_>, cluster: &Cluster, thought: &Thought, come: &Forecast) -> admin::Plan {
-    let left = thought.emptied.iter();
-    let left = left.flat_map(|instance| come.state.live_tasks_on(instance));
+fn render_plan(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    scenario: &Scenario,
+    predicted: &Forecast,
+) -> admin::Plan {
+    let left = scenario.emptied.iter();
+    let left = left.flat_map(|instance| predicted.state.live_tasks_on(instance));
     admin::Plan {
-        moves: come.moves.iter().map(|one| moved(cx, one, come)).collect(),
-        services: come.counts.iter().map(|one| count(cx, one, come)).collect(),
-        shortfalls: come
+        moves: predicted
+            .moves
+            .iter()
+            .map(|one| moved(cx, one, predicted))
+            .collect(),
+        services: predicted
+            .counts
+            .iter()
+            .map(|one| count(cx, one, predicted))
+            .collect(),
+        shortfalls: predicted
             .short
             .iter()
             .map(|one| shortfall(cx, cluster, one))
             .collect(),
         left: left.map(|task| stays(cx, task)).collect(),
-        fits: come.short.is_empty(),
-        settled: come.is_at_rest,
+        fits: predicted.short.is_empty(),
+        settled: predicted.is_at_rest,
     }
 }
 
-/// Empty for a task that only the plan starts.
+/// The task's ARN, or an empty string for a task that exists only in the preview.
 fn existing_arn(cx: &Context<'_>, id: TaskId) -> String {
     cx.state
         .task(&id)
@@ -260,8 +301,11 @@ fn existing_arn(cx: &Context<'_>, id: TaskId) -> String {
         .unwrap_or_default()
 }
 
-fn moved(cx: &Context<'_>, one: &Move, come: &Forecast) -> admin::Move {
-    let cluster = come.state.instance(&one.instance).map(|it| &it.cluster);
+fn moved(cx: &Context<'_>, one: &Move, predicted: &Forecast) -> admin::Move {
+    let cluster = predicted
+        .state
+        .instance(&one.instance)
+        .map(|it| &it.cluster);
     admin::Move {
         after_seconds: one.after_ms / 1000,
         action: one.what.as_str().to_owned(),
@@ -275,14 +319,14 @@ fn moved(cx: &Context<'_>, one: &Move, come: &Forecast) -> admin::Move {
     }
 }
 
-fn count(cx: &Context<'_>, count: &Count, come: &Forecast) -> admin::PlannedService {
+fn count(cx: &Context<'_>, count: &Count, predicted: &Forecast) -> admin::PlannedService {
     admin::PlannedService {
         service_name: count.service.name.to_string(),
         service_arn: cx.arn_scope.service(&count.service),
         desired_count: count.desired,
         running_count: count.running,
         pending_count: count.pending,
-        missing_count: missing(&come.state, &count.service),
+        missing_count: missing(&predicted.state, &count.service),
         rollout_state: count.rollout.map(|rollout| rollout.as_str().to_owned()),
     }
 }

@@ -1,4 +1,4 @@
-//! GiveUpContainerInstance: an operator says that a silent machine is gone, so that its tasks need not be waited for.
+//! GiveUpContainerInstance: an operator confirms that an unresponsive machine is gone, so that the cluster stops waiting for its tasks.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;

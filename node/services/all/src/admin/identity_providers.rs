@@ -36,7 +36,7 @@ struct SignInRequest {
     roles: Vec<(String, String)>,
 }
 
-/// ConfigureIdentityProvider.
+/// Handles ConfigureIdentityProvider.
 pub(super) fn configure(
     cx: &Context<'_>,
     request: Request,
@@ -125,7 +125,7 @@ fn check_trust(role: &Record<Entity>, provider: &str, claim: &str) -> Result<(),
     }
 }
 
-/// DescribeIdentityProviders.
+/// Handles DescribeIdentityProviders.
 pub(super) fn describe(
     cx: &Context<'_>,
     _: IgnoredAny,

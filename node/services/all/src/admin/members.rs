@@ -1,5 +1,7 @@
-//! Who belongs to the control plane, Quorate's own calls: InviteNode, JoinNode, PromoteNode, RemoveNode, TransferLeader. They change the records
-//! of nodes; the leader makes Raft's membership follow (`quorate-raft`), which callers see in ListNodes.
+//! Quorate's operations on the membership of the control plane: InviteNode, JoinNode, PromoteNode, RemoveNode and TransferLeader.
+//!
+//! The handlers change the records of nodes. The leader then reconciles Raft's membership with those records (see
+//! `quorate-raft`). Callers follow the progress with ListNodes.
 
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
@@ -16,21 +18,21 @@ use quorate_services_base::keychain::TokenSecret;
 use quorate_services_ecs::ecs::render;
 use serde::{Deserialize, Serialize};
 
-/// Long enough to set a machine up by hand; a token that lies about is of no use the day after.
-const TOKEN_LIFE_MS: u64 = 3_600_000;
+/// The lifetime of a join token. It is long enough to set up a machine by hand, and short enough that a forgotten token is soon useless.
+const TOKEN_LIFETIME_MS: u64 = 3_600_000;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct NodeRequest {
     node_id: u64,
-    /// Of InviteNode: who leaves for the new one.
+    /// InviteNode only: the node that the new node replaces.
     replaces: Option<u64>,
     force: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Come {
+struct JoinNodeRequest {
     node_id: u64,
     proof: Vec<u8>,
     store_id: String,
@@ -45,7 +47,7 @@ struct Changed {
     node_id: u64,
 }
 
-/// What a node is told that was let in.
+/// The response of JoinNode.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Welcome {
@@ -55,7 +57,7 @@ pub struct Welcome {
     pub key: Vec<u8>,
 }
 
-/// InviteNode `{"replaces": ...}`: a token for one new node, under an id that none ever had.
+/// InviteNode `{"replaces": ...}`: issues a token for one new node, with a node id that was never used before.
 pub(crate) fn invite(
     cx: &Context<'_>,
     members: &Members,
@@ -79,14 +81,14 @@ pub(crate) fn invite(
         invitation: Invitation {
             cluster_id: cx.cluster_id.to_owned(),
             token_hash: TokenSecret::hash_of(&proof),
-            expires_at: cx.now.plus_ms(TOKEN_LIFE_MS),
+            expires_at: cx.now.plus_ms(TOKEN_LIFETIME_MS),
             replaces,
             by: cx.caller.arn.clone(),
         },
     }))
 }
 
-/// The token. Who tries again under the same request id hears the same.
+/// Renders the token. A retry with the same request id gets the same token.
 pub(crate) fn invited(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let node = of(outcome)?;
     let record = cx.state.node(node);
@@ -105,27 +107,27 @@ pub(crate) fn invited(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
     }))
 }
 
-/// JoinNode, which a new node has a member call for it.
+/// Handles JoinNode. An existing member makes this call on behalf of the new node.
 pub(crate) fn join(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let come: Come = input.read()?;
-    let store: StoreId = come
+    let request: JoinNodeRequest = input.read()?;
+    let store: StoreId = request
         .store_id
         .parse()
-        .map_err(|_| Exception::invalid_parameter("storeId is no store id."))?;
-    // A token from before a rotation of the key file counts as a wrong one: it could not open the reply.
-    let due = TokenSecret::hash_of(&cx.keychain.token_secret(come.node_id).proof());
-    let token_hash = Some(TokenSecret::hash_of(&come.proof)).filter(|shown| *shown == due);
+        .map_err(|_| Exception::invalid_parameter("storeId is not a valid store id."))?;
+    // A token from before a rotation of the key file is treated as invalid, because it could not decrypt the response.
+    let expected = TokenSecret::hash_of(&cx.keychain.token_secret(request.node_id).proof());
+    let token_hash = Some(TokenSecret::hash_of(&request.proof)).filter(|shown| *shown == expected);
     Ok(change(NodeChange::Join(Joining {
-        node: NodeId(come.node_id),
+        node: NodeId(request.node_id),
         token_hash: token_hash.unwrap_or_default(),
         store,
-        peer_address: come.peer_address,
-        api_address: come.api_address,
-        version: come.version,
+        peer_address: request.peer_address,
+        api_address: request.api_address,
+        version: request.version,
     })))
 }
 
-/// What the new node needs to go on by itself.
+/// Renders what the new node needs to start: the members and the encrypted key file.
 pub(crate) fn joined(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let node = of(outcome)?;
     let token = cx.keychain.token_secret(node.0);
@@ -139,7 +141,7 @@ pub(crate) fn joined(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Excep
     }))
 }
 
-/// PromoteNode `{"nodeId": ..., "force": ...}`: a learner votes.
+/// PromoteNode `{"nodeId": ..., "force": ...}`: makes a learner a voter.
 pub(crate) fn promote(
     cx: &Context<'_>,
     members: &Members,
@@ -151,7 +153,7 @@ pub(crate) fn promote(
     Ok(change(NodeChange::Promote { node }))
 }
 
-/// RemoveNode `{"nodeId": ..., "force": ...}`: a member leaves for good.
+/// RemoveNode `{"nodeId": ..., "force": ...}`: removes a member permanently.
 pub(crate) fn remove(
     cx: &Context<'_>,
     members: &Members,
@@ -166,7 +168,7 @@ pub(crate) fn remove(
     Ok(change(NodeChange::Remove { node }))
 }
 
-/// TransferLeader `{"nodeId": ...}`: that node leads.
+/// TransferLeader `{"nodeId": ...}`: makes the given node the leader.
 pub(crate) fn transfer(
     cx: &Context<'_>,
     members: &Members,
@@ -191,10 +193,10 @@ pub(crate) fn changed(_: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Excep
 fn check(
     cx: &Context<'_>,
     members: &Members,
-    wish: MembershipRequest,
+    request: MembershipRequest,
     is_forced: bool,
 ) -> Result<(), Exception> {
-    members::check(cx.state, members, wish, is_forced).map_err(|objection| refused(&objection))
+    members::check(cx.state, members, request, is_forced).map_err(|objection| refused(&objection))
 }
 
 fn refused(objection: &Objection) -> Exception {
@@ -216,7 +218,7 @@ fn is_member(members: &Members, node: NodeId) -> bool {
     members.voters.contains(&node) || members.learners.contains(&node)
 }
 
-/// The nodes that a new one may ask.
+/// The members that the new node can contact.
 fn present<'a>(cx: &Context<'a>, new: NodeId) -> impl Iterator<Item = &'a NodeRecord> {
     let present = cx.state.present_nodes();
     present.filter(move |record| record.node != new)

@@ -169,7 +169,7 @@ const OPERATIONS: &[Operation] = &[
     row("DescribePlan", "cluster/{cluster}", ExpensiveRead(forecast::describe)).point_in_time(),
 ];
 
-/// These operations only check a permission: that of `GET /events`, of `GET /backup`, and of the header `X-Quorate-At`.
+/// The handler of operations that exist only to name a permission: for `GET /events`, `GET /backup` and the header `X-Quorate-At`.
 fn permission_only(_: &Context<'_>, _: Input) -> Result<Bytes, Exception> {
     Ok(Bytes::from_static(b"{}"))
 }

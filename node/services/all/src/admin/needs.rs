@@ -1,4 +1,5 @@
-//! What Quorate's own operations need. Those that make a credential or a member also need the AWS actions that would do the same.
+//! The permissions that Quorate's own operations require. An operation that creates a credential or a member also requires the
+//! equivalent AWS actions.
 
 use quorate_aws::arn;
 use quorate_core::ids::ClusterName;
@@ -45,7 +46,7 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
                 needs.push(to_mark_ingress(cx, &cluster));
             }
         }
-        // These run commands in whichever task has the volume.
+        // These operations run commands in whichever task mounts the volume.
         "ConfigureVolumeBackups" if sets_backup_commands(input) => {
             needs.push(on_cluster(cx, "ecs:ExecuteCommand", &cluster()));
         }
@@ -69,13 +70,13 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
                 member("repositoryName"),
             )];
         }
-        // Whoever sets the keys can make tokens.
+        // A caller who sets a provider's keys can sign tokens in that provider's name.
         "ConfigureIdentityProvider" => needs.push(quorate_services_identity::iam::providers::need(
             cx,
             "iam:UpdateOpenIDConnectProviderThumbprint".to_owned(),
             member("provider"),
         )),
-        // A node has the key file, and so every right.
+        // A node holds the key file, which gives it every permission.
         "CreateJoinToken" | "InviteNode" | "JoinNode" => needs.extend(new_administrator(cx, "*")),
         _ => {}
     }

@@ -1,6 +1,7 @@
 //! The task network in Quorate's own operations: StartNetworkCheck, DescribeNetwork and ListEndpoints.
 //!
-//! A check is a round number in the endpoint table. Every agent that sees a new one probes its peers, and reports in its heartbeat.
+//! A check is identified by a round number in the endpoint table. When an agent sees a new round, it probes its peers and reports
+//! the result in its heartbeat.
 
 use quorate_aws::exception::Exception;
 use serde::de::IgnoredAny;
@@ -20,10 +21,10 @@ use quorate_services_ecs::ecs::{clusters, services};
 use serde::{Deserialize, Serialize};
 
 const ID: &str = "cluster";
-/// What an agent may put into the log.
+/// Limits how much an agent's report can add to the Raft log.
 const PROBLEMS_MAX: usize = 20;
 const PROBLEM_MAX_CHARS: usize = 400;
-/// Nobody waits longer for a check.
+/// How long a check's results are kept. No client waits longer than this.
 const KEPT_MS: u64 = 10 * 60 * 1000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -1,5 +1,5 @@
-//! DescribeTaskOutput, Quorate's own: what containers that failed printed last. ECS has no such call; there one looks into the logs, if the
-//! definition sends them anywhere.
+//! DescribeTaskOutput, a Quorate extension: returns the last output of failed containers. ECS has no such call. There, the output
+//! is available only if the task definition configures logging.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -20,7 +20,7 @@ struct DescribeTaskOutputRequest {
     tasks: Vec<String>,
 }
 
-/// DescribeTaskOutput: at most 20 lines and 1 KiB of each container that ended with another code than 0, as long as the stopped task is kept.
+/// Returns at most 20 lines and 1 KiB for each container that exited with a non-zero code. The output is kept as long as the stopped task.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let asked: DescribeTaskOutputRequest = input.read()?;
     check_list("Tasks", &asked.tasks, DESCRIBED_MAX)?;
@@ -29,7 +29,7 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
     for text in &asked.tasks {
         let id = find(cx, cluster, text)?;
         match id {
-            // One that waits for room has printed nothing.
+            // A task that is waiting for capacity has no output.
             Some(id) => answer
                 .tasks
                 .extend(cx.state.task(&id).map(|task| output(cx, task))),

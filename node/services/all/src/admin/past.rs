@@ -15,7 +15,7 @@ pub(super) struct DescribeRequest {
     at: Option<String>,
 }
 
-/// DescribeHistory: where the called node's history begins, and the time that `at` names, unless it is a log index.
+/// DescribeHistory: returns where the called node's history begins. Also resolves `at` to a time, unless it is a log index.
 pub(super) fn describe(
     cx: &Context<'_>,
     request: DescribeRequest,
@@ -32,10 +32,10 @@ pub(super) fn describe(
     })
 }
 
-/// The moment that a caller names: an index of the log, a time (RFC 3339), or how long ago (`90s`, `10m`, `2h`).
+/// Parses a point in time: a log index, an RFC 3339 time, or an age (`90s`, `10m`, `2h`).
 ///
 /// # Errors
-/// If it is none of these, or still to come.
+/// Fails if `text` has none of these forms, or is in the future.
 pub fn moment(text: &str, now: Millis) -> Result<At, Exception> {
     if let Ok(index) = text.parse() {
         return Ok(At::Index(index));
@@ -67,7 +67,7 @@ pub fn parse_span(text: &str) -> Option<SignedDuration> {
         .ok()
 }
 
-/// What a caller is told who looks too far back.
+/// The error for a point in time that is older than the node's history.
 pub fn gone(gone: Gone) -> Exception {
     let reach = match gone.first {
         Some((index, now)) => format!(
@@ -77,7 +77,7 @@ pub fn gone(gone: Gone) -> Exception {
         None => "it has applied nothing since it started".to_owned(),
     };
     Exception::invalid_parameter(format!(
-        "This node no longer has that point in time: {reach}. Another node may; the settings history and history-mib decide how \
+        "This node no longer has that point in time: {reach}. Another node may still have it. The settings history and history-mib decide how \
          much is kept."
     ))
 }

@@ -1,4 +1,4 @@
-//! RehearseUpgrade, only in the build that upgrades are tested with: writes the command that its state version added.
+//! RehearseUpgrade exists only in the build that tests upgrades. It writes the command that the build's extra state version adds.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;

@@ -18,7 +18,7 @@ use quorate_services_base::records::{Changes, Record, Resource as _};
 use quorate_services_base::{json, typed};
 use serde::Deserialize;
 
-/// Of a single source. A list has one of each.
+/// How many upcoming occurrences are shown for a single source. A list of sources shows one occurrence per source.
 const NEXT_SHOWN: usize = 5;
 const RUNS_SHOWN: usize = 100;
 

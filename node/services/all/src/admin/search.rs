@@ -11,7 +11,7 @@ use quorate_services_ecs::ecs::tasks::Row;
 use quorate_services_ecs::ecs::{clusters, instances, services};
 use serde::Deserialize;
 
-/// As many as one DescribeTasks takes.
+/// The same limit as in DescribeTasks.
 const LIMIT_MAX: usize = 100;
 const FILTER_MAX: usize = 255;
 
@@ -22,7 +22,7 @@ pub(super) struct Request {
     service_name: Option<String>,
     container_instance: Option<String>,
     started_by: Option<String>,
-    /// Without it, running and stopped tasks match.
+    /// If unset, both running and stopped tasks match.
     desired_status: Option<Desired>,
     /// Part of a task's family, group or status, or the start of its id.
     filter: String,
@@ -154,7 +154,7 @@ pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<admin::TaskSea
     })
 }
 
-/// Some items that include the `count` least, and the number of all. Memory does not grow with that number.
+/// Returns a subset that includes the `count` smallest items, and the total number of items. Memory use does not grow with the total.
 fn least<T>(
     items: impl Iterator<Item = T>,
     count: usize,

@@ -1,4 +1,4 @@
-//! Quorate's operations on sticky volumes: where each is tied, its copies, and what an operator does with them.
+//! Quorate's operations on sticky volumes: list their locations and copies, release a volume, and choose or delete a copy.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -14,7 +14,7 @@ use quorate_services_ecs::ecs::refusals::{may_be_in_use, no_such_copy};
 use quorate_services_ecs::ecs::{clusters, instances, render};
 use serde::Deserialize;
 
-/// ECS: characters of a volume's name.
+/// ECS's limit on the length of a volume's name.
 const NAME_MAX: usize = 255;
 
 #[derive(Default, Deserialize)]
@@ -24,7 +24,7 @@ struct VolumeRequest {
     name: String,
     force: bool,
     container_instance: String,
-    /// It can be left out where the instance has one copy.
+    /// Optional if the instance has only one copy.
     generation: Option<u64>,
 }
 
@@ -106,7 +106,7 @@ fn is_current_copy_of_another_agent(
     holder.connected && holder.id != instance.id && is_same_machine && is_same_copy
 }
 
-/// The current copies, whether or not the agent has reported them, and the others that are on the disk.
+/// The instance's current copies, whether or not the agent has reported them, and all other copies on its disk.
 fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<admin::VolumeCopy> {
     let row = |name: &str, generation, status: &str, copy: Option<&VolumeCopy>| admin::VolumeCopy {
         location: location(cx, instance, name, generation),

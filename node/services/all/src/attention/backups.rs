@@ -1,4 +1,4 @@
-//! The off-site backup, and a restored cluster that has not taken the place of the original.
+//! Attention items for the off-site backup, and for a restored cluster that has not yet taken over from the original.
 
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_services_base::context::Context;

@@ -1,4 +1,4 @@
-//! Images that cannot be pulled, and a blob store that is nearly full or short of copies.
+//! Attention items for images that cannot be pulled, and for a blob store that is nearly full or under-replicated.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
             "blob store",
             "Nearly full",
             &format!(
-                "It holds {used} of {quota} MiB. Delete images, or raise the quota {}.",
+                "The blob store holds {used} of {quota} MiB. Delete images, or raise the quota {}.",
                 quotas::BLOB_MIB
             ),
         );
@@ -51,7 +51,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
             add(
                 &name,
                 "Missing",
-                "No node has all of its content. Push it again, or delete it.",
+                "No node has all of the image's content. Push the image again, or delete it.",
             );
         }
     }
@@ -59,13 +59,13 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         add(
             name,
             "Not found",
-            "A service uses it, and cannot start tasks. Push it, or deploy another image.",
+            "A service uses this image, and cannot start tasks without it. Push the image, or deploy another image.",
         );
     }
     items
 }
 
-/// Those that a service would pull from this registry for its next task.
+/// The images that a service would pull from this registry for its next task, and that the registry lacks.
 fn absent_images<'a>(cx: &Context<'a>) -> BTreeSet<&'a str> {
     let (state, mut absent) = (cx.state, BTreeSet::new());
     let services = state

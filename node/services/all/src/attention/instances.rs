@@ -1,4 +1,4 @@
-//! How a container instance is doing.
+//! Derives the status of a container instance, and the attention items for instances.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ fn duplicates(cx: &Context<'_>, instance: &Instance) -> Option<Item> {
     )
 }
 
-/// Whether every health checker abstains on one of its tasks.
+/// Whether, for some task of the instance, every health checker abstains.
 fn is_unreachable(cx: &Context<'_>, instance: &Instance) -> bool {
     let mut targets = cx
         .state
@@ -78,7 +78,7 @@ fn is_unreachable(cx: &Context<'_>, instance: &Instance) -> bool {
     targets.any(|(_, health)| health.is_unreachable())
 }
 
-/// Listed also while a task runs with the older copy.
+/// Items for volumes that have a newer copy elsewhere. They are listed even while a task runs with the older copy.
 fn newer_copies<'a>(cx: &'a Context<'_>, holder: &'a Instance) -> impl Iterator<Item = Item> + 'a {
     holder.sticky_volumes.keys().filter_map(|name| {
         let block = cx
@@ -129,7 +129,7 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
         && instance.attribute(INGRESS_ATTRIBUTE).is_none()
     {
         let detail = format!(
-            "Its agent asks for {INGRESS_ATTRIBUTE}, and its join token was made without --ingress. To allow it: \
+            "Its agent asks for {INGRESS_ATTRIBUTE}, but its join token was created without --ingress. To allow it: \
              aws ecs put-attributes --cluster {} --attributes name={INGRESS_ATTRIBUTE},value=true,targetId={}",
             instance.cluster, instance.id
         );
@@ -141,7 +141,7 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
     }
 }
 
-/// What names the instance in a command.
+/// The CLI arguments that identify the instance.
 fn arguments(instance: &Instance) -> String {
     match instance.cluster.as_str() {
         "default" => instance.id.to_string(),
@@ -163,7 +163,7 @@ fn lost(cx: &Context<'_>, instance: &Instance) -> String {
                 arguments(instance)
             );
         }
-        // Giving up keeps these tasks.
+        // `quorate instance give-up` does not release tasks that have a sticky volume, so suggest another step.
         Some([volume, ..]) => format!(
             "switch it off. To restore a backup: quorate volume recover {volume}. For other copies: quorate volume ls"
         ),
@@ -175,7 +175,7 @@ fn lost(cx: &Context<'_>, instance: &Instance) -> String {
     )
 }
 
-/// Until the roll is resumed, or the instance is activated.
+/// Items for instances whose roll failed. They are listed until the roll is resumed or the instance is activated.
 fn failed_rolls(cx: &Context<'_>) -> Vec<Item> {
     let mut items = Vec::new();
     for roll in Record::<Roll>::list(cx.state, "")
@@ -191,7 +191,7 @@ fn failed_rolls(cx: &Context<'_>) -> Vec<Item> {
         items.extend(drained.map(|it| {
             let condition = Condition::problem(
                 "Roll failed",
-                "It stays drained. For the cause: quorate instance roll --status",
+                "The instance stays drained. To see the cause, run: quorate instance roll --status",
             );
             Item::new(Kind::Instance, it.id.to_string(), condition).in_cluster(&it.cluster)
         }));

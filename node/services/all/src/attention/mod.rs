@@ -1,4 +1,5 @@
-//! What needs an operator's attention: one list for `quorate status`, the console and the metric `quorate_attention_items`. Pure.
+//! The attention list: the problems that an operator should look at. `quorate status`, the console and the metric
+//! `quorate_attention_items` all show this list. The module does no I/O.
 
 mod backups;
 mod images;
@@ -100,7 +101,7 @@ impl Kind {
         }
     }
 
-    /// The service and the operation that a caller must be allowed to see such an item.
+    /// The service and the operation that a caller needs permission for, in order to see items of this kind.
     const fn operation(self) -> (&'static str, &'static str) {
         match self {
             Self::Node | Self::Fleet | Self::Backup | Self::Record => ("quorate", "ListNodes"),
@@ -148,7 +149,7 @@ impl Item {
         }
     }
 
-    /// The input of [`Kind::operation`] that describes it.
+    /// The input with which [`Kind::operation`] would describe the item's resource.
     fn request(&self) -> Value {
         let cluster = self.cluster.as_ref().map(ClusterName::as_str);
         match self.kind {
@@ -171,7 +172,7 @@ impl Item {
     }
 }
 
-/// Everything that needs attention, whoever asks.
+/// Lists all items, without filtering by the caller's permissions.
 #[must_use]
 pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> Vec<Item> {
     let mut items: Vec<Item> = nodes.iter().flat_map(nodes::items).collect();
@@ -202,7 +203,7 @@ struct Request {}
 /// DescribeAttention: the items about resources that the caller may describe.
 ///
 /// # Errors
-/// If the input has a member.
+/// Fails if the input is not empty.
 pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<Bytes, Exception> {
     let Request {} = input.read()?;
     let mut visible = Vec::new();
@@ -230,7 +231,8 @@ pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<
     }))
 }
 
-/// A certificate that is near the end of its validity, or past it. Renewal begins at a third of its life, so a sixth means that it has failed.
+/// The condition of a certificate that has expired or expires soon. Renewal begins when a third of the lifetime is left, so if
+/// only a sixth is left, renewal has failed.
 fn expiry((not_before_s, not_after_s): (i64, i64), now_s: i64) -> Option<Condition> {
     const NOTICE_MAX_S: i64 = 21 * 86_400;
     let left_s = not_after_s.saturating_sub(now_s);

@@ -1,12 +1,12 @@
-//! Nodes, by what each says of itself: its health, its disk, its certificate and its backups.
+//! Attention items for nodes, based on what each node reports about its health, disk, certificate and backups.
 
 use quorate_proto::peer::{BackupStatus, StatusReply};
 
 use super::{Condition, Item, Kind, expiry, span};
 
-/// A disk is filling up below a tenth of its size, but not while it has this much.
+/// A disk is reported when less than a tenth of it is free, unless at least this many bytes are free.
 const DISK_FREE_ENOUGH: u64 = 20 << 30;
-/// Time for a backup to be written, beyond two intervals.
+/// A backup is overdue after two intervals plus this time, which allows for writing it.
 const BACKUP_GRACE_MS: u64 = 300_000;
 
 /// One member of the control plane.
@@ -18,7 +18,7 @@ pub struct NodeReport {
     pub peer_address: String,
     /// `None` if it does not answer.
     pub status: Option<StatusReply>,
-    /// What makes it a bad leader.
+    /// The problems that make the node unfit to lead.
     pub issues: Vec<String>,
     /// Whether it is a voter, and not a learner.
     pub votes: bool,
@@ -39,7 +39,7 @@ pub(super) fn items(node: &NodeReport) -> Vec<Item> {
     let item = |kind, condition| Item::new(kind, format!("node {}", node.id), condition);
     let Some(status) = &node.status else {
         let detail = format!(
-            "It does not answer at {}. Start it, or replace it.",
+            "The node does not answer at {}. Start it, or replace it.",
             node.peer_address
         );
         return vec![item(Kind::Node, Condition::problem("Unreachable", detail))];
@@ -47,7 +47,7 @@ pub(super) fn items(node: &NodeReport) -> Vec<Item> {
     let issues = (!node.issues.is_empty()).then(|| {
         Condition::warning(
             "Degraded",
-            format!("It has a {}.", node.issues.join(" and a ")),
+            format!("The node has a {}.", node.issues.join(" and a ")),
         )
     });
     let validity = status
@@ -72,7 +72,7 @@ fn disk(status: &StatusReply) -> Option<Condition> {
     let (free, total) = (status.disk_free_bytes, status.disk_total_bytes);
     (free < DISK_FREE_ENOUGH.min(total / 10)).then(|| {
         let (free, total) = (free >> 20, total >> 20);
-        let detail = format!("The disk of its data directory has {free} of {total} MiB free. A node stops when that is full.");
+        let detail = format!("The disk of its data directory has {free} of {total} MiB free. A node stops when this disk is full, so free some space.");
         Condition::warning("Disk filling", detail)
     })
 }

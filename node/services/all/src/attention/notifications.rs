@@ -1,4 +1,4 @@
-//! Recipients that do not get their messages.
+//! Attention items for recipients whose messages are not being delivered.
 
 use quorate_services_base::context::Context;
 use quorate_services_base::recipients::Recipient;
@@ -18,11 +18,11 @@ pub(crate) fn condition(cx: &Context<'_>, recipient: &Record<Recipient>) -> Cond
         (Some(why), _) => Condition::problem("Failing", format!("The last delivery failed: {why}")),
         _ if recipient.data.subscription.is_pending => Condition::problem(
             "Not confirmed",
-            "It gets no messages until the link that was sent to it is opened.",
+            "The recipient gets no messages until the confirmation link that was sent to it is opened.",
         ),
         (_, Some(ago_ms @ ..DROP_SHOWN_MS)) => Condition::problem(
             "Dropped",
-            format!("A message was given up {} ago.", span(ago_ms)),
+            format!("An undeliverable message was dropped {} ago.", span(ago_ms)),
         ),
         _ => Condition::fine(if status.delivered > 0 {
             "Delivering"

@@ -1,4 +1,5 @@
-//! Finds the rows that are not of their kind's type. Readers pass over such a row, and no request overwrites it.
+//! Finds the rows of the generic table that cannot be deserialized as the type of their kind. Readers skip such a row, and no
+//! request overwrites it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -146,7 +147,7 @@ const TYPES: &[RowType] = &[
     with_parts::<ssm::rows::StoredParameter, ssm::rows::StoredVersion>(),
 ];
 
-/// `None` for a kind without a type.
+/// Tries to deserialize the row. Returns `None` if its kind has no registered type.
 pub fn check(row: &Row) -> Option<serde_json::Result<()>> {
     let found = TYPES.iter().find(|one| one.kind == row.key.kind)?;
     Some(if row.key.part.is_empty() {
@@ -160,7 +161,7 @@ pub fn check(row: &Row) -> Option<serde_json::Result<()>> {
 #[derive(Default)]
 pub struct Checked(AtomicU64);
 
-/// The parser's message could quote a stored value, so only the place is shown.
+/// Lists the unreadable rows. The parser's message could quote a stored value, so only the error's position is shown.
 pub(super) fn items(cx: &Context<'_>, checked: &Checked) -> Vec<Item> {
     let (table, through) = (cx.state.table(), checked.0.load(Ordering::Relaxed));
     let items = Vec::from_iter(

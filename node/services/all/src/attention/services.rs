@@ -1,4 +1,4 @@
-//! How a service is doing. The worst fact names its status.
+//! Derives the status of a service, and the attention items for services. The most severe problem determines the status.
 
 use quorate_core::state::health::is_healthy;
 use quorate_core::state::{
@@ -8,13 +8,13 @@ use quorate_services_base::context::Context;
 
 use super::{Condition, Item, Kind, Severity, span};
 
-/// A deployment, or the start of a task, that takes longer is stuck.
+/// A deployment or a task start that takes longer than this is reported as stuck.
 const STUCK_AFTER_MS: u64 = 30 * 60 * 1000;
-/// A service is in a crash loop if at least this many of its tasks, and as many as it wants, have failed within the window.
+/// A service is in a crash loop if the failures within the window reach this number and exceed its desired count.
 const CRASHES_MIN: u64 = 3;
 const CRASH_WINDOW_MS: u64 = 10 * 60 * 1000;
-/// It has recovered once no task has failed for so many times the life of those that did.
-const QUIET_LIVES: u64 = 3;
+/// A crash loop is over when no task has failed for this multiple of the failed tasks' longest run time.
+const RECOVERY_FACTOR: u64 = 3;
 /// How long a deployment that failed and was rolled back stays on the list, unless another follows.
 const ROLLBACK_SHOWN_MS: u64 = 60 * 60 * 1000;
 
@@ -29,7 +29,7 @@ pub(super) fn items<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Item> + 'a 
     })
 }
 
-/// How much the service lacks of the healthy tasks that it should have.
+/// The severity that follows from comparing the service's healthy tasks with its desired count.
 fn shortage(cx: &Context<'_>, service: &Service) -> Severity {
     let tasks = cx.state.live_tasks_of(&service.key);
     match tasks.filter(|task| is_healthy(task, cx.now)).count() as u64 {
@@ -132,7 +132,7 @@ fn failure(
     if service.losses < CRASHES_MIN || desired == 0 {
         return None;
     }
-    // These ran for longer than `healthy-after`, so they are not counted in a row.
+    // Look for tasks that failed after running longer than `healthy-after`. `failed_in_row` does not count them.
     let is_recent = |task: &&Task| {
         task.stopping_at
             .is_some_and(|at| cx.now.since_ms(at) < CRASH_WINDOW_MS)
@@ -141,18 +141,19 @@ fn failure(
         .state
         .failed_tasks_of(key, deployment.id)
         .filter(is_recent);
-    let mut lives = Vec::from_iter(failed.filter_map(|task| task.started_at.zip(task.stopping_at)));
-    lives.sort_unstable_by_key(|(_, ended)| *ended);
-    let count = lives.len() as u64;
+    let mut run_times =
+        Vec::from_iter(failed.filter_map(|task| task.started_at.zip(task.stopping_at)));
+    run_times.sort_unstable_by_key(|(_, ended)| *ended);
+    let count = run_times.len() as u64;
     if count < CRASHES_MIN.max(desired + 1) {
         return None;
     }
-    // The first to fail may have run for weeks.
-    let longest = lives[desired as usize..]
+    // Skip the first failures, because those tasks may have run for weeks.
+    let longest = run_times[desired as usize..]
         .iter()
         .map(|(began, ended)| ended.since_ms(*began))
         .max()?;
-    if cx.now.since_ms(lives.last()?.1) > QUIET_LIVES * longest && !is_short() {
+    if cx.now.since_ms(run_times.last()?.1) > RECOVERY_FACTOR * longest && !is_short() {
         return None;
     }
     with_cause(
@@ -187,10 +188,10 @@ pub(crate) fn describe_failure(task: &Task) -> String {
     )
 }
 
-/// The newest event about something that is in the way.
+/// The newest service event that explains why the service is blocked.
 fn obstacle(service: &Service) -> Option<&str> {
-    let mut said = service.said.iter();
-    let newest = said.rfind(|one| {
+    let mut events = service.said.iter();
+    let newest = events.rfind(|one| {
         matches!(
             one.topic,
             Topic::Placement | Topic::StartImpaired | Topic::Blocked
@@ -239,7 +240,7 @@ fn halt(
             .filter(|ms| *ms > STUCK_AFTER_MS)
             .map(span)
     };
-    // A traffic shift takes as long as its author says.
+    // A traffic shift is never reported as stuck, because its duration is configured.
     if let Some(age) = deploying
         .filter(|one| one.traffic.is_none())
         .and_then(|one| overdue(one.created_at))

@@ -62,7 +62,7 @@ fn names_by_cluster<'a>(cx: &Context<'a>) -> BTreeMap<ClusterName, BTreeSet<&'a 
     all
 }
 
-/// What a restore has left open. An outdated current copy is listed with its instance.
+/// Reports doubts about a volume's copies that remain after a restore. An outdated current copy is reported with its instance instead.
 fn of_copies(cx: &Context<'_>, cluster: &ClusterName, name: &str) -> Option<Condition> {
     let restoration = Restoration::of(cx.state)?;
     if let Some(holder) = cx.state.volume_holder(cluster, name) {
@@ -72,7 +72,7 @@ fn of_copies(cx: &Context<'_>, cluster: &ClusterName, name: &str) -> Option<Cond
             .filter(|it| holder.is_reporting() && matches!(it, VolumeBlock::Unreported(..)))?;
         return Some(Condition::warning(
             "Copy not confirmed",
-            format!("No new task starts with it. {doubt}"),
+            format!("No new task starts with this volume. {doubt}"),
         ));
     }
     let unclaimed = cx.state.unclaimed_copies(cluster, name);

@@ -26,14 +26,14 @@ pub fn definition(document: Map<String, Value>) -> Report {
         report.add(
             "family",
             Verdict::Refused,
-            "It has up to 255 letters, numbers, hyphens and underscores.",
+            "A family name can have up to 255 letters, numbers, hyphens and underscores.",
         );
     }
     add(&mut report, document, true);
     report
 }
 
-/// The features are found even in a definition that is not `is_complete`.
+/// Adds the findings for a task definition. Unsupported features are found even if `is_complete` is false.
 fn add(report: &mut Report, mut document: Value, is_complete: bool) {
     if let Some((member, _)) = model::ecs().unknown_member(REGISTER, &document) {
         report.add(&member, Verdict::NoEffect, "ECS has no such member.");
@@ -66,11 +66,11 @@ fn add(report: &mut Report, mut document: Value, is_complete: bool) {
         .into_iter()
         .filter(|what| !what.ends_with("RoleArn"))
     {
-        report.add(what, Verdict::NoEffect, "No agent applies it.");
+        report.add(what, Verdict::NoEffect, "Agents ignore this setting.");
     }
 }
 
-/// Terraform has a block as a list of at most one, and an absent value as an empty one.
+/// Undoes Terraform's encoding, in which a block is a list of at most one item and an absent value is an empty value.
 fn unwrapped(value: &Value) -> Value {
     match value {
         Value::Array(items) if items.first().is_none_or(Value::is_object) => {
@@ -85,14 +85,14 @@ fn unwrapped(value: &Value) -> Value {
     }
 }
 
-/// `values` are those of an `aws_ecs_task_definition`.
+/// Adds the findings for the `values` of an `aws_ecs_task_definition` resource.
 pub(super) fn add_of_terraform(report: &mut Report, values: &Value) {
     let containers = serde_json::from_str::<Value>(text(&values["container_definitions"])).ok();
     if containers.is_none() {
         report.add(
             "container_definitions",
             Verdict::NotChecked,
-            "It is known only after the apply. Check the state, or the definition by itself.",
+            "The value is known only after the apply. Check the Terraform state, or check the task definition separately.",
         );
     }
     let volumes = quorate_services_base::json::items(&values["volume"])

@@ -1,4 +1,4 @@
-//! `quorate check`: what becomes of each resource of a Terraform stack, or of a task definition. Pure.
+//! `quorate check`: reports how well Quorate supports each resource of a Terraform stack, or a task definition. The module does no I/O.
 
 mod definition;
 mod table;
@@ -17,17 +17,17 @@ pub use self::definition::definition;
 use self::table::{Entry, TABLE};
 use self::terraform::Resource;
 
-/// From the best to the worst.
+/// The level of support for a resource or an argument, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// It is of another provider.
+    /// The resource belongs to another Terraform provider.
     Skipped,
-    /// It does what it does on AWS.
+    /// The resource behaves as it does on AWS.
     Works,
     /// An argument that is unknown until the apply.
     NotChecked,
-    /// It is stored and shown.
+    /// The value is stored and returned, but has no effect.
     NoEffect,
     /// An argument fails the apply.
     Refused,
@@ -35,27 +35,27 @@ pub enum Verdict {
     NotAvailable,
 }
 
-/// About one resource.
+/// The result for one resource.
 #[derive(Serialize)]
 pub struct Report {
-    /// As Terraform has it.
+    /// The resource's Terraform address.
     pub address: String,
-    /// Of the whole.
+    /// The verdict for the resource as a whole.
     pub verdict: Verdict,
-    /// What happens, or what to do, instead. It may be empty.
+    /// What happens instead, or what the user should do. May be empty.
     pub note: String,
-    /// Those that do not simply work.
+    /// The arguments that are not fully supported.
     pub arguments: Vec<Finding>,
 }
 
-/// About one argument.
+/// The result for one argument.
 #[derive(Serialize)]
 pub struct Finding {
-    /// Its path.
+    /// The argument's path within the resource.
     pub argument: String,
-    /// What becomes of it.
+    /// The level of support for the argument.
     pub verdict: Verdict,
-    /// What happens, or what to do, instead.
+    /// What happens instead, or what the user should do.
     pub note: String,
 }
 
@@ -142,7 +142,7 @@ fn resource(kind: &str, resource: &Resource<'_>) -> Report {
     report
 }
 
-/// The provider names most arguments after their members.
+/// Reports the arguments that the operation's handler would reject. Terraform's provider names most arguments after the request's members.
 fn add_unread(report: &mut Report, resource: &Resource<'_>, entry: &Entry, operation: &Operation) {
     let members = operation
         .model()
@@ -166,7 +166,7 @@ fn add_unread(report: &mut Report, resource: &Resource<'_>, entry: &Entry, opera
     }
 }
 
-/// What the handlers' own checks say of a value.
+/// Runs the handlers' own validation on the resource's values.
 fn add_by_content(report: &mut Report, kind: &str, resource: &Resource<'_>) {
     let values = resource.values;
     for name in ["policy_arn", "policy_arns", "managed_policy_arns", "arn"]

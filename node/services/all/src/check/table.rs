@@ -1,4 +1,4 @@
-//! Parses `terraform.txt`, whose head describes it.
+//! Parses `terraform.txt`, the table of supported Terraform resources. The file's header describes its format.
 
 use std::sync::LazyLock;
 
@@ -27,7 +27,7 @@ pub(super) struct Entry {
 pub(super) struct Rule {
     pub(super) verdict: Verdict,
     pub(super) path: &'static str,
-    /// With whether it is negated.
+    /// The pattern, and whether it is negated.
     pub(super) pattern: Option<(Regex, bool)>,
     pub(super) note: &'static str,
 }

@@ -8,19 +8,19 @@ use serde_json::Value;
 /// One instance of a resource or a data source.
 pub(super) struct Resource<'a> {
     pub(super) address: String,
-    /// As in the table. `None` for another provider.
+    /// The resource type as `terraform.txt` names it. `None` for a resource of another provider.
     pub(super) kind: Option<String>,
     /// Such as `aws.amazon`, if the document says so.
     pub(super) provider: String,
     pub(super) values: &'a Value,
-    /// A plan creates it, so its values are the author's.
+    /// Whether a plan creates the resource. Its values are then the ones that the user wrote.
     pub(super) is_new: bool,
     /// `true` at each value that is known only after the apply.
     unknown: &'a Value,
     expressions: &'a Value,
 }
 
-/// A path passes through lists.
+/// The values at `path`. Where the path meets a list, it continues into every item.
 fn at<'a>(root: &'a Value, path: &str) -> Vec<&'a Value> {
     let each = |value: &'a Value| {
         value
@@ -61,7 +61,7 @@ impl<'a> Resource<'a> {
         at(self.unknown, path).iter().any(|it| **it == true)
     }
 
-    /// Whether its author has asked for something with the argument.
+    /// Whether the user has set the argument to a value that requests something.
     pub(super) fn sets(&self, path: &str, is_computed: bool) -> bool {
         let is_given = at(self.values, path)
             .into_iter()
@@ -73,7 +73,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// An ARN that is not known yet is stood in for by one of the service of the resource that it refers to.
+    /// The strings at `path`. An ARN that is not known yet becomes a placeholder ARN with the service of the referenced resource.
     pub(super) fn texts(&self, path: &str) -> Vec<String> {
         let known = at(self.values, path)
             .into_iter()
@@ -114,7 +114,7 @@ pub(super) fn resources(document: &Value) -> Result<Vec<Resource<'_>>, String> {
     }
     if !text(&document["format_version"]).starts_with(['0', '1']) {
         return Err(
-            "it is no task definition, and no plan or state of Terraform 0.12 or newer".to_owned(),
+            "the document is neither a task definition nor a plan or state of Terraform 0.12 or newer".to_owned(),
         );
     }
     if document["errored"] == true {

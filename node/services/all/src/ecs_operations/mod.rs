@@ -1,4 +1,5 @@
-//! The operations of Amazon ECS. Their table is here, above their handlers, because Express Mode and authorization use other services.
+//! The table of Amazon ECS's operations. It is in this crate, and not with the handlers, because Express Mode and authorization
+//! depend on other services.
 
 pub(crate) mod needs;
 

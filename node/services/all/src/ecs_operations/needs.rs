@@ -1,6 +1,7 @@
-//! The resources and condition keys of ECS's operations, and of Quorate's own that concern a cluster.
+//! The IAM resources and condition keys of ECS's operations, and of Quorate's own operations on a cluster.
 //!
-//! A name is resolved as its handler resolves it. Text that names nothing stays in the ARN as it is, and the handler refuses it.
+//! Names are resolved in the same way as in the handlers. A name that cannot be resolved goes into the ARN unchanged, and the
+//! handler rejects it.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ use crate::launch::{self, Launch};
 
 type Members = Map<String, Value>;
 
-/// Those that are known to matter only within the cluster are not.
+/// Whether setting the attribute needs an extra permission. Attributes that are known to matter only within their cluster do not.
 fn is_privileged(attribute: &str) -> bool {
     attribute.starts_with("quorate.") && ![PROVIDER, GROUP].contains(&attribute)
 }
@@ -63,7 +64,7 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
                 )
             }));
         }
-        // Whoever updates the service next applies it.
+        // The tag takes effect with the next update of the service, whoever makes that update.
         "TagResource" | "UntagResource"
             if ["tags.key", "tagKeys"]
                 .iter()
@@ -236,7 +237,7 @@ impl Call<'_> {
         })
     }
 
-    /// The service and the ARN of a deployment or a revision. The state says whose it is, whatever service the given ARN names.
+    /// The service and the ARN of a deployment or a revision. The service comes from the state, and not from the ARN that the caller gave.
     fn deployment(&self, arn: &str) -> Option<(ServiceKey, String)> {
         let (state, scope) = (self.cx.state, self.cx.arn_scope);
         let named = || {
@@ -262,7 +263,7 @@ impl Call<'_> {
     /// Attributes that concern more than their cluster need a right of their own, on the same resource.
     fn add_attributes(&self, needs: &mut Vec<Need>) {
         let mut names = values_at(self.input, "attributes.name");
-        // The list is cut where the call is denied anyway.
+        // The list is truncated only at a length at which the call is denied anyway.
         names.retain(|name| is_privileged(name));
         let resources: BTreeSet<String> = needs.iter().map(|it| it.resource.clone()).collect();
         for resource in resources.into_iter().filter(|_| !names.is_empty()) {

@@ -1,4 +1,4 @@
-//! What creating and updating an Express service have in common.
+//! The steps that creating and updating an Express service share: its task definition, network, route, deployment and scaling.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
@@ -20,10 +20,10 @@ use super::row::Express;
 use super::steps::Steps;
 use super::{definition, network, scaling};
 
-/// A task may take so long to start listening.
+/// How long a task may take to start listening.
 const GRACE_S: u64 = 120;
 
-/// Without the members of the task definition.
+/// A create or update request, without the members that go into the task definition.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Request {
@@ -49,7 +49,7 @@ struct Deployer<'a, 'r> {
     request: Request,
 }
 
-/// `service` is `None` for a new one.
+/// Creates or updates an Express service. `service` is `None` when creating.
 pub(super) fn run(
     cx: &Context<'_>,
     input: &Input,
@@ -177,7 +177,8 @@ impl Deployer<'_, '_> {
         }
     }
 
-    /// The item of `loadBalancers`, and the group of the new tasks. A new health check is tried in the idle group, so a wrong one stops no task.
+    /// Returns the entry for `loadBalancers`, and the target group for the new tasks. A new health check is applied to the idle
+    /// group, so a wrong health check stops no running task.
     fn target(&mut self, definition: &TaskDefinition) -> Result<(Value, String), Exception> {
         let proven = self
             .service
@@ -199,7 +200,8 @@ impl Deployer<'_, '_> {
             proven.is_some_and(|it| it != *path),
             !definition.spec.sticky_volumes.is_empty(),
         );
-        // Two tasks cannot have a sticky volume at once, so there a rollback meets the new path, and its 404 must pass.
+        // Two tasks cannot mount a sticky volume at once. After a rollback the old revision is therefore checked on the new path,
+        // and its 404 must count as healthy.
         let is_lenient = is_new && is_sticky || url.is_some() && path == "/";
         let matcher = json!({"HttpCode": if is_lenient { "200-499" } else { "200-399" }});
         let group = json!({
@@ -280,7 +282,7 @@ impl Deployer<'_, '_> {
                 self.request.tags.iter().any(|it| it.key == URL_TAG).into();
             self.steps.deploy("ecs:CreateService", body, input)?;
         }
-        // It concerns only this service, so the call's own right is enough.
+        // The next step concerns only this service, so the permission for the call itself is enough.
         self.steps.principals.clear();
         scaling::ensure(&mut self.steps, self.key, self.row, &group)
     }

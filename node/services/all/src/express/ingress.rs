@@ -16,7 +16,7 @@ const GROUPS_OF_SERVICE: usize = 2;
 #[derive(Debug, PartialEq)]
 pub(super) struct Address {
     has_tls: bool,
-    /// Empty for a generated one.
+    /// Empty if the host name is to be generated.
     host: String,
     port: u16,
 }
@@ -68,7 +68,7 @@ impl Address {
     }
 }
 
-/// No two services have the same.
+/// A label that is unique to the service.
 fn label(key: &ServiceKey) -> String {
     let plain = Vec::from_iter(
         key.name
@@ -167,7 +167,7 @@ fn listener(
     Ok(found.value.listener_arn)
 }
 
-/// Generated names share a wildcard, which ACME's challenge over HTTP cannot give.
+/// Finds the certificate for a host name. Generated names share a wildcard certificate, which ACME's HTTP challenge cannot issue.
 fn find_certificate(
     ingress: &mut Ingress,
     steps: &mut Steps<'_>,
@@ -217,7 +217,8 @@ fn find_certificate(
     Ok(())
 }
 
-/// Returns the group that has the traffic, and the other. `group` has the members of a new one.
+/// Sets up the service's route. Returns the target group that receives traffic, and the idle group. `group` has the parameters
+/// for creating a group.
 pub(super) fn ensure(
     ingress: &mut Ingress,
     steps: &mut Steps<'_>,
@@ -270,7 +271,7 @@ pub(super) fn ensure(
     }
     if ingress.url != address.url() || !has_rule {
         let principals = steps.principals.clone();
-        // A chosen name or port can take others' traffic, so the role's rights are not enough.
+        // A custom name or port can take traffic from other services, so the role's permissions are not enough.
         if is_chosen {
             steps.principals.truncate(1);
         }
@@ -309,7 +310,7 @@ fn add_rule(
             ingress.url
         )));
     }
-    // It goes first, so that no wildcard takes its requests.
+    // The new rule comes first, so that no wildcard rule takes its requests.
     let adjacent = Vec::from_iter(
         rules
             .iter()
@@ -347,7 +348,7 @@ fn add_rule(
     Ok(())
 }
 
-/// A listener that then serves nothing goes too, which frees its port.
+/// Removes the service's rule. A listener that then serves nothing is deleted too, which frees its port.
 pub(super) fn remove_rule(ingress: &mut Ingress, steps: &mut Steps<'_>) {
     steps.remove(
         "elasticloadbalancing:DeleteRule",

@@ -23,9 +23,9 @@ use serde_json::json;
 pub(crate) use self::row::Express;
 use self::steps::Steps;
 
-/// Whom the infrastructure role trusts.
+/// The service principal that the infrastructure role trusts.
 pub(super) const PRINCIPAL: &str = "ecs.amazonaws.com";
-/// A deleted service can be described for so long.
+/// How long a deleted service can still be described.
 const KEPT_MS: u64 = 86_400_000;
 const ROLE_BYTES_MAX: usize = 2048;
 
@@ -82,7 +82,7 @@ fn active<'a>(
     } else {
         Err(Exception::new(
             Kind::ServiceNotActive,
-            // Terraform matches on these.
+            // Terraform matches on these messages.
             if found.0.status == ServiceStatus::Draining {
                 "Service is in DRAINING status."
             } else {
@@ -92,7 +92,7 @@ fn active<'a>(
     }
 }
 
-/// What an earlier attempt of this request did.
+/// The result of an earlier attempt of this request, if there was one.
 fn earlier(cx: &Context<'_>) -> Option<Intent> {
     Some(Intent::Already(Outcome::of(Reply::Service(
         cx.state
@@ -195,7 +195,7 @@ pub(super) fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
     remove(cx, &service.key, record, true)
 }
 
-/// DeleteService, which leaves nothing of an Express service either.
+/// Handles DeleteService. For an Express service, it also deletes the resources that Express Mode created.
 pub(super) fn delete_any(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let intent = services::delete(cx, input)?;
     if let Intent::Change(Command::DeleteService { service, force }) = &intent

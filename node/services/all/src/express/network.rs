@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::row::Network;
 use super::steps::Steps;
 
-/// On the subnet that stands in for a missing default VPC.
+/// The tag of the subnet that is used when there is no default VPC.
 const HOME_TAG: &str = "quorate:express";
 const CIDR: &str = "10.254.0.0/16";
 
@@ -21,7 +21,7 @@ fn tagged(kind: &str, key: &str, value: &str) -> Value {
     json!([{"ResourceType": kind, "Tags": [{"Key": key, "Value": value}]}])
 }
 
-/// Not empty.
+/// The subnets for a service that names none. The result is never empty.
 fn default_subnets(steps: &mut Steps<'_>) -> Result<Vec<ec2::Subnet>, Exception> {
     for filter in [&format!("tag:{HOME_TAG}"), "default-for-az"] {
         let found: ec2::DescribeSubnetsResult =
@@ -69,7 +69,8 @@ pub(super) fn is_private(steps: &mut Steps<'_>, subnets: &[String]) -> Result<bo
     Ok(false)
 }
 
-/// The service's `networkConfiguration`. The group that opens its port is shared and is in the default VPC, so it keeps no other VPC from being deleted.
+/// The service's `networkConfiguration`. The security group that opens the service's port is shared and is in the default VPC, so
+/// it does not block the deletion of another VPC.
 pub(super) fn configuration(
     steps: &mut Steps<'_>,
     cluster: &ClusterName,

@@ -1,4 +1,5 @@
-//! Runs operations one after the other on a copy of the state, and joins their changes into one command. So a request is applied whole or not at all.
+//! Runs operations in sequence on a copy of the state, and merges their changes into one command, so that the request is applied
+//! atomically.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ use crate::launch;
 pub(super) struct Steps<'a> {
     pub(super) cx: &'a Context<'a>,
     pub(super) state: State,
-    /// If there are any, one of these must be allowed each write.
+    /// If this list is not empty, each write must be allowed for at least one of these principals.
     pub(super) principals: Vec<Caller>,
     commands: Vec<Command>,
 }
@@ -44,7 +45,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Ids derive from the request's, so each step has its own.
+    /// The request id of the current step. Resource ids derive from the request id, so each step needs a different one.
     fn request(&self) -> RequestId {
         RequestId::from_u128(
             self.cx.request.as_u128()
@@ -65,7 +66,9 @@ impl<'a> Steps<'a> {
     pub(super) fn apply(&mut self, intent: Intent) -> Result<Reply, Exception> {
         quotas::check(&self.state, &intent)?;
         let Intent::Change(command) = intent else {
-            return Err(Exception::server("A step of the request is no change."));
+            return Err(Exception::server(
+                "A step of the request did not produce a command.",
+            ));
         };
         let (index, item) = (
             self.state.applied_index() + 1,
@@ -122,7 +125,7 @@ impl<'a> Steps<'a> {
         respond(&self.context(operation), &Outcome::of(reply))
     }
 
-    /// Another service's error becomes one of ECS.
+    /// Calls an operation, and converts another service's error into an ECS error.
     pub(super) fn call<T: DeserializeOwned>(
         &mut self,
         target: &str,
@@ -144,7 +147,8 @@ impl<'a> Steps<'a> {
         self.call::<serde::de::IgnoredAny>(target, body).map(drop)
     }
 
-    /// Deletes something that the service owns, unless it is gone or someone else uses it. That needs no right, since its role may be gone too.
+    /// Deletes a resource that the service owns, unless it is already gone or still in use. This needs no permission, because the
+    /// service's role may have been deleted too.
     pub(super) fn remove(&mut self, target: &str, body: Value) {
         let count = self.commands.len();
         if self.run(target, &body, false).is_err() {
@@ -152,7 +156,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// CreateService or UpdateService. It is authorized as the call `outer`, and a policy that denies it holds too.
+    /// Runs CreateService or UpdateService. The step is authorized as the call `outer`. A policy that explicitly denies the step also applies.
     pub(super) fn deploy(
         &mut self,
         target: &str,

@@ -1,4 +1,5 @@
-//! The one authorization of every launch. It looks at what a write has resolved, whichever operation or schedule it comes from.
+//! Authorizes every launch of tasks, in one place. The check uses the resources that the handler has resolved, so it is the same
+//! for every operation and schedule.
 
 mod sharing;
 mod timed;
@@ -27,7 +28,7 @@ use serde_json::{Map, Value, json};
 
 type Members = Map<String, Value>;
 
-/// A write whose launches are authorized. Only [`authorize`] makes one, and nodes execute nothing else.
+/// A write whose launches are authorized. Only [`authorize`] constructs this type, and nodes execute no other writes.
 pub struct Authorized(Intent);
 
 impl Authorized {
@@ -37,7 +38,7 @@ impl Authorized {
         Self(Intent::Already(outcome))
     }
 
-    /// What is to be done.
+    /// The intent to execute.
     #[must_use]
     pub fn into_intent(self) -> Intent {
         self.0
@@ -73,7 +74,7 @@ pub fn authorize(
                 )
             };
             launch.check_new(cx, operation, input)?;
-            // Whoever made a schedule has chosen its groups, and was checked then.
+            // The creator of a schedule chose its security groups, and was authorized for them at that time.
             let is_scheduled = cx.caller.access_key_id.is_empty();
             launch.check_surroundings(
                 cx,
@@ -129,7 +130,8 @@ pub fn authorize(
     Ok(Authorized(intent))
 }
 
-/// A hook that the call sets is decided for the caller. One that runs whatever is deployed is decided again for its author at each deployment.
+/// Authorizes lifecycle hooks. A hook that this call sets is authorized for the caller. A hook that runs the revision being
+/// deployed is authorized again at each deployment, for the principal that set it.
 fn check_hooks(
     cx: &Context<'_>,
     key: &ServiceKey,
@@ -244,7 +246,7 @@ impl<'a> Launch<'a> {
         }
     }
 
-    /// What the revision and the overrides ask for.
+    /// Authorizes what the revision and the overrides request.
     fn check_new(
         &self,
         cx: &Context<'_>,
@@ -257,7 +259,7 @@ impl<'a> Launch<'a> {
         self.check_files(cx)
     }
 
-    /// Decides the call's own action again, with this launch's condition keys, roles and secrets.
+    /// Authorizes the call's own action again, with this launch's condition keys, roles and secrets.
     fn check_call(
         &self,
         cx: &Context<'_>,
@@ -269,7 +271,7 @@ impl<'a> Launch<'a> {
         check_all(cx, &needs, input.object())
     }
 
-    /// The machines that its tasks borrow, and what they join; see [`sharing`].
+    /// Authorizes the machines that the tasks borrow, and the shared resources that they join; see [`sharing`].
     fn check_surroundings<'r>(
         &self,
         cx: &Context<'_>,
@@ -298,7 +300,7 @@ impl<'a> Launch<'a> {
             );
         }
         let mut host_access = self.definition.features().host_access.clone();
-        // Only policies look at it, and a large cluster takes long to search.
+        // Skipped for unrestricted callers: only policies use the result, and searching a large cluster is slow.
         if !Subject::of(cx).is_unrestricted() && cx.state.instances_in(cluster).any(runs_processes)
         {
             host_access.push("process-runtime");
@@ -339,7 +341,8 @@ impl<'a> Launch<'a> {
         Record::at(cx.state, &role_key(&self.roles().execution?))
     }
 
-    /// An execution role is asked for each secret when the task starts. Without one, the launcher needs them.
+    /// The permissions that the caller needs for the task's secrets. If the task has an execution role, that role is checked at
+    /// task start instead.
     fn secrets(&self, cx: &Context<'_>) -> Vec<Need> {
         let containers = self.definition.features().containers.iter();
         let references: Vec<_> = containers
@@ -353,7 +356,8 @@ impl<'a> Launch<'a> {
         references.iter().flat_map(needs).collect()
     }
 
-    /// The same for the images in the cluster's registry.
+    /// The permissions that the caller needs for images in the cluster's registry. If the task has an execution role, that role
+    /// is checked instead.
     fn images(&self, cx: &Context<'_>) -> Vec<Need> {
         let mut needs: Vec<_> = self
             .definition
@@ -384,7 +388,7 @@ impl<'a> Launch<'a> {
         check_all(cx, &needs, &object(&input))
     }
 
-    /// A task that borrows a machine of another cluster, and could reach anything of that cluster's, is also a launch in that cluster.
+    /// If a task borrows a machine of another cluster and could reach that cluster's resources, authorizes it as a launch in that cluster too.
     fn check_host(&self, cx: &Context<'_>) -> Result<(), Exception> {
         let (host, features) = (
             cx.state.fargate_host(self.cluster),
@@ -445,8 +449,9 @@ impl<'a> Launch<'a> {
         })
     }
 
-    /// Agents read files from S3 with their own key, so the execution role must allow each. Where the role is silent, as it is until Terraform has
-    /// attached its policy, or there is none, the launcher must.
+    /// Agents read files from S3 with their own key, so the execution role must allow each file. The caller needs the permission
+    /// instead if there is no role, or if the role neither allows nor denies it, as is the case until Terraform has attached its
+    /// policy.
     fn check_files(&self, cx: &Context<'_>) -> Result<(), Exception> {
         let containers = self.definition.features().containers.iter();
         let containers = containers.filter(|it| {
@@ -463,7 +468,7 @@ impl<'a> Launch<'a> {
             files.extend(named.chain(config).map(|file| text(file).to_owned()));
         }
         for file in files {
-            // As agents read it. A URL loses such parts, and so would name another object than the policy saw.
+            // Parse the name as agents do. URL normalization removes `.` and `..`, so the agent would fetch a different object than the policy allowed.
             let object = file
                 .split_once(":::")
                 .map_or(file.as_str(), |(_, object)| object);

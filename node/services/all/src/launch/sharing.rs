@@ -1,5 +1,8 @@
-//! Target groups, listener rules, Cloud Map services, namespaces and security groups belong to the account, and whoever joins one gets its traffic.
-//! One that only other clusters use can be joined only by someone who may change a service that uses it.
+//! Authorizes joining resources that all clusters of the account share: target groups, listener rules, Cloud Map services,
+//! namespaces and security groups.
+//!
+//! A task that joins such a resource receives its traffic. If only other clusters use the resource, the caller must therefore be
+//! allowed to update a service that uses it.
 
 use std::collections::BTreeSet;
 
@@ -94,7 +97,7 @@ fn uses(cx: &Context<'_>, service: &Service, resource: &str) -> bool {
         .iter()
         .filter(|_| service.status != ServiceStatus::Inactive);
     let mut revisions = deployments.filter_map(|one| cx.state.revision(one.id));
-    // Few documents have to be parsed.
+    // A text search comes first, so that few documents have to be parsed.
     revisions.any(|one| {
         let may_use = one.document.text().contains(resource)
             || resource.starts_with(NAMESPACE) && one.spec.balancing.connect.is_some();

@@ -1,5 +1,7 @@
-//! The launches that a write causes later, through a schedule or a rule. Each run is authorized for the target's role. That role did not choose
-//! the target's security groups, or the next revision of a family that the target names, so whoever chooses them is checked here.
+//! Authorizes the launches that a write causes later, through a schedule or a rule.
+//!
+//! Each run is authorized for the target's role. But the role chooses neither the target's security groups nor the next revision
+//! of the target's family. This module checks the caller who makes those choices.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
@@ -106,7 +108,7 @@ fn registered(cx: &Context<'_>, command: &Command) -> Option<TaskDefinition> {
 
 /// The targets that name the family without a revision, enabled or not.
 fn targets_of<'a>(cx: &'a Context<'_>, family: &'a Family) -> impl Iterator<Item = Target> + 'a {
-    // Few rows have to be parsed.
+    // A text search comes first, so that few rows have to be parsed.
     let ending = format!("{family}\"");
     let rows = [Schedule::KIND, Rule::KIND]
         .into_iter()
@@ -141,7 +143,8 @@ fn targets_of<'a>(cx: &'a Context<'_>, family: &'a Family) -> impl Iterator<Item
     })
 }
 
-/// In AWS a pipeline needs no right to run what it registers. So only a caller that may run tasks in some cluster has to be allowed this one.
+/// Checks a new revision that a target will launch. In AWS, a pipeline needs no permission to run what it registers. So the check
+/// applies only to a caller that may run tasks in some cluster.
 fn check_revision(
     cx: &Context<'_>,
     operation: &Operation,

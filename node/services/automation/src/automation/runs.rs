@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::target::Invocation;
 
-/// Finished runs that a schedule or a rule keeps.
+/// How many finished runs a schedule or a rule keeps.
 const KEPT: usize = 20;
 const KEPT_MS: u64 = 90 * 86_400_000;
-/// Runs of one schedule or rule that wait or run. Further ones fail.
+/// The maximum number of unfinished runs of a schedule or a rule. Further runs fail.
 pub(crate) const UNFINISHED_MAX: usize = 1000;
 const REASON_BYTES_MAX: usize = 1024;
 
@@ -31,7 +31,7 @@ pub enum Status {
     Missed,
 }
 
-/// Its id is its source, a space and a number. The source is the end of the schedule's or the rule's ARN.
+/// One invocation of a target. The row's id is the source, a space and a number. The source is the end of the schedule's or the rule's ARN.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Run {
@@ -47,22 +47,22 @@ pub struct Run {
     pub deadline: Millis,
     pub time_limit_ms: Option<u64>,
     pub attempts: u64,
-    /// The attempts that count against the retry policy. Those that found no room do not.
+    /// The attempts that count against the retry policy. An attempt that found no capacity does not count.
     pub failures: u64,
     #[serde(with = "task_ids")]
     pub tasks: Vec<TaskId>,
-    /// How many of them have stopped.
+    /// How many of the run's tasks have stopped.
     pub stopped: usize,
     pub exit_code: Option<i32>,
-    /// Its status once all tasks have stopped, unless that is SUCCEEDED.
+    /// The status that the run gets once all its tasks have stopped. `None` means SUCCEEDED.
     pub verdict: Option<Status>,
-    /// It has waited for its turn under a destination's rate limit.
+    /// Whether the run has reserved a slot under its destination's rate limit.
     pub has_slot: bool,
-    /// Only while it is pending.
+    /// What to invoke. Set only while the run is pending.
     pub invocation: Option<Invocation>,
 }
 
-/// A task whose end is not recorded yet. Its id is the task's, so that looking for ended ones parses no row.
+/// A run's task whose end is not recorded yet. The row's id is the task id, so stopped tasks can be found without parsing rows.
 #[derive(Serialize, Deserialize)]
 pub struct RunningTask {
     pub run: String,
@@ -72,7 +72,7 @@ impl Resource for RunningTask {
     const KIND: &'static str = "quorate:run-task";
 }
 
-/// As text, since JSON has no numbers of 128 bits.
+/// Stores the ids as strings, because JSON has no 128-bit numbers.
 mod task_ids {
     use quorate_core::ids::TaskId;
     use serde::de::Error as _;
@@ -131,7 +131,7 @@ pub fn split_id(id: &str) -> (&str, u64) {
     })
 }
 
-/// The oldest first.
+/// The rows of a source's runs, oldest first.
 pub fn rows_of<'a>(state: &'a State, source: &str) -> Vec<&'a Row> {
     state
         .table()
@@ -143,7 +143,7 @@ pub fn is_finished(row: &Row) -> bool {
     row.value.expires_at.is_some()
 }
 
-/// Cancels the pending runs of a source that is being deleted, and with `history` forgets the finished ones. Tasks that run go on.
+/// Cancels the pending runs of a source that is being deleted. With `history`, also deletes its finished runs. Running tasks continue.
 pub(crate) fn delete_all(state: &State, source: &str, history: bool, changes: &mut Changes) {
     for row in rows_of(state, source) {
         let Some(run) = Record::<Run>::of(row) else {
@@ -164,7 +164,7 @@ pub struct RunHistory {
 }
 
 impl RunHistory {
-    /// Whether so many more runs can begin.
+    /// Whether `count` more runs can begin.
     pub fn has_room(&self, count: usize) -> bool {
         self.unfinished + count <= UNFINISHED_MAX
     }
@@ -184,7 +184,7 @@ impl RunHistory {
         }
     }
 
-    /// A run that is due now, for the caller to put. The oldest finished ones are deleted to make room.
+    /// Creates a run that is due now, which the caller must store. Deletes the oldest finished runs to make room.
     pub fn add(
         &mut self,
         now: Millis,

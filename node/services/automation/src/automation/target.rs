@@ -154,7 +154,7 @@ impl Invocation {
             .unwrap_or(AGE_DEFAULT_S)
     }
 
-    /// Checks what does not depend on the state. The cluster and the definition may come later.
+    /// Validates what does not depend on the state. The cluster and the task definition may be created later.
     pub fn check(&self, cx: &Context<'_>) -> Result<(), Exception> {
         check_size("A target", &self.target, TARGET_BYTES_MAX)?;
         if TargetKind::of(&self.target) == TargetKind::Topic {
@@ -184,7 +184,7 @@ impl Invocation {
             &self.target.ecs_parameters,
         ) else {
             return Err(validation(
-                "The target must be a topic, a universal target, or have the ARN of an ECS cluster of this account and region, and EcsParameters.",
+                "The target must be a topic, a universal target, or an ECS cluster of this account and region with EcsParameters.",
             ));
         };
         cx.arn_scope
@@ -199,7 +199,7 @@ impl Invocation {
     pub fn run_task(&self) -> Result<Input, Exception> {
         if self.target.arn == universal::RUN_TASK {
             let mut input = universal::request(&self.target.arn, &self.input)?;
-            // A run starts once without it.
+            // A run already starts only once, so it needs no client token.
             input.take("clientToken");
             if !input.object().contains_key("startedBy") {
                 input.put("startedBy", self.started_by.as_str());

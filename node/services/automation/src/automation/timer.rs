@@ -1,4 +1,4 @@
-//! The replicated position of a schedule, a rule or a scheduled scaling action in its series of occurrences. Pure.
+//! The replicated position of a schedule, a rule or a scheduled scaling action in its series of occurrences. The module does no I/O.
 
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
@@ -8,7 +8,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::expression::{END_OF_TIME, Expression};
 
-/// An occurrence that is later than this counts as missed. Up to it each one runs, which covers elections and restarts.
+/// An occurrence that is overdue by more than this counts as missed. Within this time every occurrence runs, which covers
+/// elections and restarts.
 pub const LATE_MS: u64 = 5 * 60_000;
 /// Missed occurrences are counted up to this.
 pub const COUNT_MAX: usize = 1000;
@@ -31,13 +32,13 @@ pub struct Timer {
     pub timing: Timing,
     /// Where a rate counts from.
     anchor: Millis,
-    /// `None` while it is disabled, and after the last occurrence.
+    /// The next occurrence. `None` while the timer is disabled, and after the last occurrence.
     pub next: Option<Millis>,
     /// Nothing occurs at or before this time again, whatever the clock does.
     last: Option<Millis>,
 }
 
-/// The occurrences that one step takes.
+/// The occurrences that one call of [`Timer::take`] consumes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Due {
     pub first: Millis,
@@ -47,13 +48,13 @@ pub struct Due {
     pub is_late: bool,
 }
 
-/// A timestamp member.
+/// Converts a request's timestamp from seconds.
 pub fn time_of(seconds: f64) -> Millis {
     Millis((seconds * 1000.0).round() as u64).min(END_OF_TIME)
 }
 
 impl Timer {
-    /// Replaces `old`. While the timing stays the same, so does the next occurrence.
+    /// Creates a timer that replaces `old`. If the timing is unchanged, so is the next occurrence.
     pub fn new(
         timing: Timing,
         is_enabled: bool,
@@ -100,7 +101,7 @@ impl Timer {
             last: old.and_then(|old| old.last),
             timing,
         };
-        // A single time that passed while the request was on its way still occurs.
+        // A one-time schedule still fires if its time passed while the request was in transit.
         let from = if matches!(expression, Expression::At(_)) {
             now.minus_ms(60_000)
         } else {
@@ -113,7 +114,7 @@ impl Timer {
         Ok(timer)
     }
 
-    /// This timer, to be replaced by one with `expression` that does not occur at once.
+    /// Adjusts this timer, so that a timer with `expression` that replaces it does not fire at once.
     pub(crate) fn not_until(mut self, now: Millis, expression: &str) -> Self {
         if self.timing.expression != expression {
             self.last = self.last.max(Some(now));
@@ -140,7 +141,7 @@ impl Timer {
         })
     }
 
-    /// The time in the flexible window at which the next occurrence runs. It follows from `id`, and is before the occurrence after it.
+    /// When the next occurrence runs within its flexible window. The offset derives from `id`, and never reaches the following occurrence.
     pub fn due_at(&self, id: &str) -> Option<Millis> {
         let next = self.next?;
         if self.timing.window_ms == 0 {
@@ -155,7 +156,7 @@ impl Timer {
         Some(next.plus_ms(number % self.timing.window_ms.min(gap_ms)))
     }
 
-    /// Moves past the next occurrence if it is due, or past all that are due if it is late.
+    /// Consumes the next occurrence if it is due. If that occurrence is late, consumes all due occurrences.
     pub fn take(&mut self, id: &str, now: Millis) -> Option<Due> {
         let (first, due_at) = (self.next?, self.due_at(id).filter(|at| *at <= now)?);
         let is_late = now.since_ms(due_at) > LATE_MS;

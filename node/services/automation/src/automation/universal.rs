@@ -39,7 +39,7 @@ pub fn request(arn: &str, input: &str) -> Result<Input, Exception> {
     Input::parse(Some(model), operation, request.to_string().as_bytes())
 }
 
-/// What a universal target launches, in the form of an ECS target, for the checks that know that form. Any other target stays as it is.
+/// Converts a universal target into the equivalent ECS target, for the checks that expect that form. Returns any other target unchanged.
 pub(crate) fn as_task(target: &Target, input: &str) -> Target {
     let Ok(request) = request(&target.arn, input).map(|it| Value::Object(it.object().clone()))
     else {
@@ -75,12 +75,12 @@ pub(crate) fn as_task(target: &Target, input: &str) -> Target {
     }
 }
 
-/// The same with the target's own input.
+/// The ECS target that is equivalent to `target` with its stored input.
 pub fn launched_by(target: Target) -> Target {
     as_task(&target, target.input.as_deref().unwrap_or_default())
 }
 
-/// Rights are checked on the stored input, so what they concern must be the same in the `input` of a run.
+/// Checks that a run's `input` names the same resources as the stored input, because only the stored input was authorized.
 pub(crate) fn check_fixed(target: &Target, input: &str) -> Result<(), Exception> {
     let launch = |it: Target| {
         (

@@ -18,7 +18,7 @@ use super::types::*;
 const AUTH_BYTES_MAX: usize = 16 << 10;
 const AUTHORIZED: &str = "AUTHORIZED";
 
-/// Its id is its name.
+/// A stored connection. The row's id is its name.
 #[derive(Serialize, Deserialize)]
 pub struct Connection {
     #[serde(rename = "shown")]
@@ -59,7 +59,7 @@ pub(super) fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue
         })
 }
 
-/// What it adds to each request.
+/// The headers that the connection adds to each request.
 pub(super) fn headers(
     cx: &Context<'_>,
     connection: &Record<Connection>,
@@ -98,7 +98,7 @@ pub(super) fn headers(
         .collect()
 }
 
-/// The model has checked that the members which only an update may leave out are there.
+/// Handles CreateConnection. The request type is shared with updates, but the model has already checked the required members.
 pub(super) fn create(
     cx: &Context<'_>,
     request: UpdateConnectionRequest,
@@ -138,7 +138,7 @@ pub(super) fn update(
     save(cx, find(cx, &request.name)?, request, changes)
 }
 
-/// What the request leaves out stays.
+/// Applies the request and stores the connection. Omitted members keep their values.
 fn save(
     cx: &Context<'_>,
     mut connection: Record<Connection>,
@@ -238,7 +238,7 @@ pub(super) fn delete(
 pub(super) struct Described {
     #[serde(flatten)]
     settings: events::Connection,
-    /// For policies that name it. The credentials are in the connection's row, and Secrets Manager has no such secret.
+    /// A placeholder for policies that name the secret. The credentials are in the connection's row, and not in Secrets Manager.
     secret_arn: String,
     last_authorized_time: f64,
 }

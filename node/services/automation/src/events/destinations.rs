@@ -25,19 +25,19 @@ use super::connections::{self, Connection};
 use super::named::{find, new_arn, not_found};
 use super::types::*;
 
-/// With the dot, so that a parameter cannot leave its place in the path.
+/// The characters to percent-encode. The dot is included, so that a parameter cannot escape its path segment.
 const ENCODED: &percent_encoding::AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
 const RATE_DEFAULT: u64 = 300;
 
-/// Its id is its name.
+/// An API destination. The row's id is its name.
 #[derive(Serialize, Deserialize)]
 pub struct Destination {
     #[serde(rename = "shown")]
     settings: ApiDestination,
     /// When its rate limit allows the next call.
     next_slot: Millis,
-    /// See [`outbound`].
+    /// Whether the endpoint must pass the [`outbound`] guard.
     #[serde(default = "quorate_services_base::identity::provider::guards_unknown_author")]
     is_guarded: bool,
 }
@@ -55,7 +55,7 @@ pub(super) struct Described {
 }
 
 impl Destination {
-    /// When the next call may be made.
+    /// Reserves the next slot under the rate limit, and returns its time.
     pub fn reserve_slot(&mut self, now: Millis) -> Millis {
         // A slot that far ahead was reserved by a wrong clock.
         let slot = if self.next_slot.since_ms(now) > 3_600_000 {
@@ -67,7 +67,7 @@ impl Destination {
         slot
     }
 
-    /// With the connection's credentials.
+    /// Builds the HTTP request for one call, with the connection's credentials.
     pub fn request(
         &self,
         cx: &Context<'_>,
@@ -181,7 +181,7 @@ impl Destination {
     }
 }
 
-/// In `...:TYPE/NAME/ID`.
+/// The name in an ARN of the form `...:TYPE/NAME/ID`.
 fn name_in(arn: &str) -> &str {
     arn.split('/').nth(1).unwrap_or_default()
 }
@@ -206,7 +206,7 @@ pub(super) fn connection_need(
     let is_kept = |member, stored: Option<&String>| {
         texts(input, member).all(|given| stored.is_some_and(|stored| stored == given))
     };
-    // AWS asks nothing of an update. One that sends the credentials elsewhere needs them here.
+    // AWS requires no permission on the connection for an update. Quorate does if the update sends the credentials elsewhere.
     if operation.name == "UpdateApiDestination"
         && is_kept("ConnectionArn", stored.map(|it| &it.connection_arn))
         && is_kept(
@@ -225,7 +225,7 @@ pub(super) fn connection_need(
     ))
 }
 
-/// Fails if its name now belongs to another destination.
+/// Finds a destination by ARN. Fails if its name now belongs to another destination.
 pub fn with_arn(cx: &Context<'_>, arn: &str) -> Result<Record<Destination>, Exception> {
     find::<Destination>(cx, name_in(arn))
         .ok()
@@ -233,7 +233,7 @@ pub fn with_arn(cx: &Context<'_>, arn: &str) -> Result<Record<Destination>, Exce
         .ok_or_else(|| not_found(arn))
 }
 
-/// The model has checked that the members which only an update may leave out are there.
+/// Handles CreateApiDestination. The request type is shared with updates, but the model has already checked the required members.
 pub(super) fn create(
     cx: &Context<'_>,
     request: UpdateApiDestinationRequest,
@@ -274,7 +274,7 @@ pub(super) fn update(
     save(cx, find(cx, &request.name)?, request, changes)
 }
 
-/// What the request leaves out stays.
+/// Applies the request and stores the destination. Omitted members keep their values.
 fn save(
     cx: &Context<'_>,
     mut destination: Record<Destination>,

@@ -1,11 +1,11 @@
-//! What a target gets of an event: `Input`, `InputPath` or `InputTransformer`. Pure.
+//! Builds a target's input from an event, with `Input`, `InputPath` or `InputTransformer`. The module does no I/O.
 
 use quorate_aws::exception::Exception;
 use quorate_resources::events::{InputTransformer, Target};
 use quorate_services_base::request::{Given as _, validation};
 use serde_json::Value;
 
-/// A longer input is cut, and then fails as JSON.
+/// A longer input is truncated, and then fails to parse as JSON.
 const INPUT_BYTES_MAX: usize = 128 << 10;
 
 /// A path such as `$.detail.containers[0].name` as a JSON pointer.
@@ -24,7 +24,7 @@ fn pointer(path: &str) -> Option<String> {
     })
 }
 
-/// With a wildcard, the list of all that it leads to.
+/// The value at `path` in the event. A path with a wildcard gives a list of all matches.
 fn select(event: &Value, path: &str) -> Value {
     let Some(pointer) = pointer(path) else {
         return Value::Null;
@@ -61,7 +61,7 @@ fn variable(
     })
 }
 
-/// A template is JSON, or strings on several lines.
+/// Validates a template, which is either JSON or several lines of strings.
 fn check_template(id: &str, transformer: &InputTransformer) -> Result<(), Exception> {
     let undefined = std::cell::OnceCell::new();
     let filled = fill(&transformer.input_template, |name| {
@@ -124,7 +124,7 @@ pub(super) fn check(target: &Target) -> Result<(), Exception> {
     }
 }
 
-/// Without any of the three, an HTTP endpoint gets the event and a task gets no overrides.
+/// The target's input for an event. By default, an HTTP endpoint gets the whole event and a task gets no overrides.
 pub(super) fn of(target: &Target, event: &Value, rule_arn: &str, rule_name: &str) -> String {
     let input = target.input.or_empty();
     let mut input = if let Some(path) = target.input_path.given() {

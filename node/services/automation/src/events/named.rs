@@ -19,7 +19,7 @@ pub(super) fn find<T: Resource>(cx: &Context<'_>, name: &str) -> Result<Record<T
     })
 }
 
-/// The ARN for a new one. Refuses a name that is taken, and one more than the quota.
+/// The ARN for a new destination or connection. Fails if the name is taken or the quota is reached.
 pub(super) fn new_arn<T: Resource>(cx: &Context<'_>, name: &str) -> Result<String, Exception> {
     let (kind, limit) = (
         T::KIND.trim_start_matches("events:"),
@@ -34,7 +34,7 @@ pub(super) fn new_arn<T: Resource>(cx: &Context<'_>, name: &str) -> Result<Strin
     if cx.state.table().count(T::KIND) >= limit {
         return Err(error(
             "LimitExceededException",
-            format!("An account can have at most {limit} of the type {kind}."),
+            format!("An account can have at most {limit} resources of the type {kind}."),
         ));
     }
     Ok(arn::regional(

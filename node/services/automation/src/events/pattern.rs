@@ -1,4 +1,4 @@
-//! Event patterns. Pure.
+//! Parses EventBridge's event patterns, and matches events against them.
 
 use std::net::IpAddr;
 
@@ -31,7 +31,7 @@ enum Test {
 }
 
 impl Pattern {
-    /// Also refuses what EventBridge refuses and stored rules may have.
+    /// Parses a pattern from a request. Also applies EventBridge's stricter checks, which stored patterns may fail.
     pub fn parse_new(text: &str) -> Result<Self, Exception> {
         let pattern = Self::parse(text)?;
         match objection(&serde_json::from_str(text).unwrap_or_default()) {
@@ -43,7 +43,7 @@ impl Pattern {
         }
     }
 
-    /// For a stored pattern.
+    /// Parses a stored pattern.
     pub fn parse(text: &str) -> Result<Self, Exception> {
         serde_json::from_str(text)
             .map_err(|_| "it must be a JSON object".to_owned())
@@ -319,7 +319,7 @@ fn has_parts(text: &str, parts: &[String]) -> bool {
     .is_some()
 }
 
-/// TestEventPattern.
+/// Handles TestEventPattern.
 pub(super) fn test(
     _: &Context<'_>,
     request: TestEventPatternRequest,

@@ -29,14 +29,14 @@ use crate::automation::timer::{Timer, Timing};
 const PRINCIPAL: &str = "events.amazonaws.com";
 const BUS: &str = "default";
 
-/// Its id is its name.
+/// A stored rule. The row's id is its name.
 #[derive(Serialize, Deserialize)]
 pub struct Rule {
     #[serde(rename = "shown")]
     pub settings: events::Rule,
     pub targets: Vec<Target>,
     pub timer: Option<Timer>,
-    /// Its pattern applies to the events of later log entries.
+    /// The rule's pattern applies only to events from log entries after this index.
     pub since_index: u64,
 }
 
@@ -70,7 +70,7 @@ impl Rule {
         self.settings.state == Enablement::Enabled
     }
 
-    /// `None` while it is disabled.
+    /// The rule's event pattern, or `None` while the rule is disabled.
     pub fn active_pattern(&self) -> Option<&str> {
         self.settings
             .event_pattern
@@ -78,7 +78,7 @@ impl Rule {
             .filter(|_| self.is_enabled())
     }
 
-    /// Of the tasks that it starts.
+    /// The `startedBy` value of the tasks that the rule starts.
     pub fn started_by(&self) -> String {
         format!("events-rule/{}", self.settings.name)
     }
@@ -99,7 +99,7 @@ impl Rule {
         }
     }
 
-    /// One for each target.
+    /// One invocation for each of the rule's targets.
     pub fn invocations(&self, event: &Value) -> Vec<Invocation> {
         self.targets
             .iter()
@@ -107,7 +107,7 @@ impl Rule {
             .collect()
     }
 
-    /// What its targets get for the occurrence at `at`.
+    /// The event that the targets receive for the occurrence at `at`.
     pub fn scheduled_event(&self, cx: &Context<'_>, at: Millis) -> Value {
         json!({
             "version": "0", "id": derived_id("run", format!("{} {at}", json!(self.settings.arn))), "detail-type": "Scheduled Event", "source": "aws.events",

@@ -14,14 +14,14 @@ use super::types::*;
 use super::{destinations, input};
 use crate::automation::target::{Invocation, TARGET_BYTES_MAX, TargetKind};
 
-/// AWS's quota.
+/// AWS's quota of targets per rule.
 const TARGETS_MAX: usize = 5;
 const ALL_SUCCEEDED: PutTargetsResponse = PutTargetsResponse {
     failed_entry_count: 0,
     failed_entries: Vec::new(),
 };
 
-/// All of them or none.
+/// Handles PutTargets. Either all targets are stored, or none.
 pub(super) fn put(
     cx: &Context<'_>,
     request: PutTargetsRequest,

@@ -24,10 +24,10 @@ use crate::automation::target::{AGE_DEFAULT_S, Invocation, RETRIES_DEFAULT};
 use crate::automation::timer::{Timer, Timing, time_of};
 
 const PRINCIPAL: &str = "scheduler.amazonaws.com";
-/// A group is deleted with its schedules in one log entry.
+/// Limits the deletion of a group, because all its schedules are deleted in one log entry.
 const DELETED_WITH_GROUP_MAX: usize = 1000;
 
-/// Its id is `GROUP/NAME`.
+/// A stored schedule. The row's id is `GROUP/NAME`.
 #[derive(Serialize, Deserialize)]
 pub struct Schedule {
     #[serde(rename = "shown")]
@@ -46,7 +46,7 @@ impl Schedule {
         self.settings.state == Enablement::Enabled
     }
 
-    /// Its target, for the occurrence at `at`.
+    /// The invocation of the schedule's target for the occurrence at `at`.
     pub fn invocation(&self, cx: &Context<'_>, at: Millis) -> Invocation {
         let (mut target, schedule_arn) = (self.settings.target.clone(), &self.settings.arn);
         let input = target
@@ -63,7 +63,7 @@ impl Schedule {
                 &derived_id("run", format!("{schedule_arn} {at}")),
             )
             .replace("<aws.scheduler.attempt-number>", "1");
-        // A universal target is checked by comparing the two.
+        // A universal target keeps its stored input, because it is checked by comparing that input with the run's input.
         target
             .input
             .take_if(|_| !target.arn.starts_with(crate::automation::universal::PREFIX));
@@ -167,7 +167,7 @@ pub(super) fn create(
     })
 }
 
-/// Repeating an update changes nothing, so its token is not needed.
+/// Handles UpdateSchedule. An update is idempotent, so the client token is not needed.
 pub(super) fn update(
     cx: &Context<'_>,
     request: CreateScheduleInput,
@@ -303,7 +303,7 @@ pub(super) fn delete(
     Ok(Empty {})
 }
 
-/// Their finished runs are left to expire.
+/// Deletes the schedules of a group. Their finished runs are left to expire.
 pub(super) fn delete_group(
     cx: &Context<'_>,
     group: &str,

@@ -38,7 +38,7 @@ pub fn check_administrator_remains(cx: &Context<'_>, intent: &Intent) -> Result<
         cx.state.applied_index() + 1,
         &Entry { at: cx.now, items },
     );
-    // The copy's revision will belong to another change if this one is refused, so it must not enter the shared cache.
+    // If this change is rejected, another change will reuse the copy's revision number. So the copy must not use the shared cache.
     let after = Context {
         state: &next,
         rights: &RightsCache::default(),
@@ -49,7 +49,7 @@ pub fn check_administrator_remains(cx: &Context<'_>, intent: &Intent) -> Result<
     }
     Err(Exception::new(
         Kind::ResourceInUse,
-        "This would remove the last administrator that has an active access key without an expiry; make another one first: quorate key create NAME",
+        "This would remove the last administrator that has an active access key without an expiry; create another key first: quorate key create NAME",
     ))
 }
 
@@ -64,7 +64,7 @@ fn has_administrator(cx: &Context<'_>) -> bool {
         })
 }
 
-/// Every action on `*` and on the user itself, without help from the time or the source address.
+/// Whether the policies allow every action on `*` and on the user itself, without a condition on the time or the source address.
 fn may_do_everything(rights: &Rights) -> bool {
     let resources: Vec<&str> = rights.keys.get("aws:PrincipalArn").chain(["*"]).collect();
     let mut actions = super::reference::implemented_actions();

@@ -1,4 +1,4 @@
-//! A principal on whose authority something happens after its call has ended.
+//! Stores the principal of a call, so that work which runs after the call can be authorized with that principal's permissions.
 
 use quorate_aws::arn;
 use quorate_aws::sigv4::{CallContext, SessionScope};
@@ -10,7 +10,7 @@ use crate::context::{Caller, Context};
 use crate::identity::rows::Entity;
 use crate::records::{Record, object};
 
-/// A user or a role, and not a key, so that it outlasts the rotation of keys.
+/// A stored principal. It names a user or a role, and not an access key, so it stays valid when keys are rotated.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Author {
@@ -20,7 +20,7 @@ pub struct Author {
 }
 
 impl Author {
-    /// The caller, unless it may do everything.
+    /// The caller as an author, or `None` if the caller is unrestricted.
     pub fn of(cx: &Context<'_>) -> Option<Self> {
         let caller = cx.caller;
         let key = (cx.state.access_key(&caller.access_key_id))
@@ -56,7 +56,7 @@ impl Author {
         }
     }
 
-    /// One that cannot be read has no rights.
+    /// Deserializes a stored author. An unreadable author has no permissions.
     pub fn read(document: &Document) -> Self {
         serde_json::from_str(document.text()).unwrap_or_default()
     }
@@ -65,7 +65,7 @@ impl Author {
         Document::new(&object(self))
     }
 
-    /// It has no access key.
+    /// Converts the author into a caller, which has no access key.
     pub fn into_caller(self, cx: &Context<'_>) -> Caller {
         Caller {
             arn: self.arn,

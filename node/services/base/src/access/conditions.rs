@@ -1,4 +1,4 @@
-//! Where the value of each service's condition keys comes from. The reference says which action has which key.
+//! Defines where the value of each IAM condition key comes from. The module `reference` lists which actions have which keys.
 
 use quorate_aws::policy::{Keys, Policy};
 use serde_json::{Map, Value};
@@ -14,7 +14,7 @@ type Input = Map<String, Value>;
 enum Source {
     /// The values at these paths of the input.
     Members(&'static [&'static str]),
-    /// A member, or the value that its absence means.
+    /// A member of the input, and its default value.
     MembersOr(&'static str, &'static str),
     Computed(fn(&Context<'_>, &Input) -> Vec<String>),
     /// The service's `needs` sets it with the resource.
@@ -197,7 +197,7 @@ pub fn unavailable() -> impl Iterator<Item = &'static str> {
     unavailable.map(|(key, _)| *key)
 }
 
-/// Names the first Deny that depends on such a key, and so would not do what it does on AWS.
+/// Names the first Deny that depends on a condition key which Quorate cannot set. Such a Deny would not work as it does on AWS.
 pub fn ineffective_deny(policy: &Policy) -> Option<String> {
     policy.keys_of_denials().find_map(|(statement, written)| {
         let name = written.split_inclusive('/').next().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The values of ECS's condition keys that have to be looked up or converted. Text that names nothing stays as it is, and the handler refuses it.
+//! The values of ECS's condition keys that need a lookup or a conversion. A name that cannot be resolved is used unchanged, and
+//! the handler rejects it.
 
 use quorate_core::arn::DefinitionReference;
 use quorate_core::documents::DefinitionSpec;
@@ -106,7 +107,7 @@ pub(crate) fn task_memory(cx: &Context<'_>, input: &Input) -> Vec<String> {
     )
 }
 
-/// A task-level size: of the overrides, of the definition that is registered, or of the one that is named. 0 means that it is not set.
+/// A task-level size, taken from the overrides, the definition being registered, or the definition that the request names. 0 means unset.
 fn size(
     cx: &Context<'_>,
     input: &Input,

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::identity::key_times::is_expired;
 use crate::identity::provider::Provider;
 
-/// An access key, and when its status had last changed. Or an identity provider, and when it was created.
+/// Either an access key with the time of its last status change, or an identity provider with its creation time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyStamp(String, Millis);
 
 impl KeyStamp {
-    /// `None` for a key that is not in the state, such as one in a node's settings.
+    /// The key's current stamp. `None` for a key that is not in the state, such as a key in a node's settings.
     #[must_use]
     pub fn of(state: &State, id: &str) -> Option<Self> {
         let at = state
@@ -23,7 +23,7 @@ impl KeyStamp {
         Some(Self(id.to_owned(), at))
     }
 
-    /// Whether the key has been active ever since. A node that is behind may not know the stamp's change yet.
+    /// Whether the key has stayed active since the stamp was taken. A lagging node may not have applied the stamped change yet.
     #[must_use]
     pub fn is_current(&self, state: &State, now: Millis) -> bool {
         let key = state

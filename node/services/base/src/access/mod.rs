@@ -28,7 +28,7 @@ pub use self::rights::Subject;
 use crate::context::Context;
 use crate::operation::Operation;
 
-/// Matching takes the product of the lengths of pattern and text, so a longer ARN or condition value is denied.
+/// A longer ARN or condition value is denied, because matching takes time proportional to pattern length times text length.
 const TEXT_BYTES_MAX: usize = 2048;
 /// A call with a longer list is denied.
 pub const LIST_MAX: usize = 1000;
@@ -40,7 +40,7 @@ const OPEN_TO_ALL: [&str; 6] = [
     "DescribeHistory",
     "CreateConsoleLink",
     "RevokeConsoleToken",
-    // Its token is the proof.
+    // The token in the link authorizes this call.
     "FollowSubscriptionLink",
 ];
 
@@ -53,7 +53,7 @@ pub struct Verdict {
     pub denial: Option<Exception>,
 }
 
-/// Decides a call on `cx.state`.
+/// Authorizes a call against `cx.state`.
 #[must_use]
 pub fn authorize(cx: &Context<'_>, operation: &Operation, input: &Input) -> Verdict {
     let subject = Subject::of(cx);
@@ -73,7 +73,8 @@ pub fn authorize(cx: &Context<'_>, operation: &Operation, input: &Input) -> Verd
     Verdict { resources, denial }
 }
 
-/// Decides many calls of one operation. An input is built only if the caller's rights are limited.
+/// Returns a function that authorizes many calls of one operation. It builds a call's input only if the caller's permissions are
+/// restricted.
 pub fn checker<'a>(
     cx: &'a Context<'a>,
     operation: &'a Operation,
@@ -92,12 +93,12 @@ pub fn checker<'a>(
     }
 }
 
-/// Decides one action that is no API call.
+/// Authorizes a single action that is not an API call.
 pub fn check(cx: &Context<'_>, need: Need) -> Result<(), Exception> {
     check_all(cx, &[need], &Map::new())
 }
 
-/// Decides the needs of a call with this input.
+/// Checks all the permissions that a call with this input needs.
 pub fn check_all(
     cx: &Context<'_>,
     needs: &[Need],
@@ -106,7 +107,7 @@ pub fn check_all(
     decide(cx, &Subject::of(cx), needs, input)
 }
 
-/// In AWS's words, and with the kinds of host access, which a definition does not show at a glance.
+/// The denial message in AWS's wording. It adds the kinds of host access, which are hard to spot in a task definition.
 pub fn denial_text(principal: &str, need: &Need, why: &str) -> String {
     let kinds: Vec<_> = need.keys.get("quorate:HostAccess").collect();
     let host_access = match kinds.is_empty() {
@@ -180,7 +181,7 @@ fn request_keys(cx: &Context<'_>, subject: &Subject, input: &Map<String, Value>)
     keys.add("aws:userid", &cx.caller.user_id);
     keys.add("aws:SecureTransport", cx.caller.context.is_tls.to_string());
     if cx.caller.is_session() {
-        // A token that does not say when it was issued is older than any revocation.
+        // A token without an issue time is treated as older than any revocation.
         let issued_at = cx.caller.context.session.issued_at.unwrap_or_default();
         keys.add(
             "aws:TokenIssueTime",

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use crate::context::Context;
 use crate::operation::Operation;
 
-/// One action on one resource.
+/// A permission that a call requires: one action on one resource.
 pub struct Need {
     /// Such as `ecs:RunTask`.
     pub action: String,
@@ -18,13 +18,13 @@ pub struct Need {
     pub resource: String,
     /// The condition keys of this resource.
     pub keys: Keys,
-    /// The resource's own policy, which has to allow the caller too.
+    /// A trust policy, which must also allow the caller.
     pub trust: Option<Policy>,
     /// The resource's own policy, which can allow or deny by itself.
     pub resource_policy: Option<Policy>,
-    /// Only an explicit deny refuses it.
+    /// If set, only an explicit Deny rejects the call.
     pub is_allowed_by_default: bool,
-    /// Allowing this one will do instead.
+    /// An alternative permission that is also sufficient.
     pub fallback: Option<Box<Need>>,
 }
 
@@ -41,7 +41,8 @@ impl Need {
         }
     }
 
-    /// For what policies name in several ways: an Allow on one of these actions and resources counts, and so does a Deny.
+    /// A permission that policies can name in several ways. An Allow on any of these action and resource pairs allows it, and a
+    /// Deny on any pair denies it.
     pub fn any_of(forms: &[(&str, &str)]) -> Vec<Self> {
         let each = || {
             forms
@@ -106,7 +107,7 @@ pub fn values_at(input: &Map<String, Value>, path: &str) -> Vec<String> {
         (Value::Bool(_) | Value::Number(_), "") => vec![item.to_string()],
         _ => Vec::new(),
     });
-    // One more than is allowed, so that the call is denied and not decided on a part of the list.
+    // Take one value more than the limit, so that the call is denied instead of being authorized on a truncated list.
     values.take(super::LIST_MAX + 1).collect()
 }
 

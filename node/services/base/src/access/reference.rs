@@ -12,9 +12,9 @@ struct Reference {
 
 #[derive(Deserialize)]
 pub struct Action {
-    /// The types that it requires, each as the first word of its ARNs' resource part.
+    /// The resource types that the action requires. Each is the first word of an ARN's resource part.
     pub resources: Vec<String>,
-    /// The service's own keys. One that ends in a slash is a prefix.
+    /// The service's own condition keys. A key that ends in a slash is a prefix.
     pub keys: Vec<String>,
 }
 

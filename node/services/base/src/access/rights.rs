@@ -1,4 +1,4 @@
-//! Who a caller is in the state, and what its policies decide.
+//! Resolves a caller to a user or a role, and evaluates its policies.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -95,7 +95,7 @@ impl Rights {
             .map(|(name, policy)| (name.as_str(), policy))
     }
 
-    /// `Err` completes the sentence of a denial.
+    /// Evaluates the policies. `Err` holds the reason, worded as the end of a denial message.
     pub fn check(&self, need: &Need, keys: &Keys) -> Result<(), String> {
         let is_named = check_resource_policy(need, keys, [&self.arn; 2])?;
         match evaluate(self.policies(), &request(need, keys, &[])) {
@@ -105,7 +105,8 @@ impl Rights {
     }
 }
 
-/// Returns whether the resource's policy allows the caller, who has these ARNs. An Allow for the account leaves it to the caller's own policies.
+/// Returns whether the resource's policy allows the caller with these ARNs. An Allow for the whole account defers to the caller's
+/// own policies.
 fn check_resource_policy(
     need: &Need,
     keys: &Keys,
@@ -195,7 +196,7 @@ pub(super) enum Identity {
     /// A key in a node's settings, or one whose user has no row.
     Administrator,
     Limited(Arc<Rights>),
-    /// Its key, user or role is gone.
+    /// The caller's key, user or role no longer exists.
     Nobody,
 }
 
@@ -285,7 +286,7 @@ impl Subject {
         }
     }
 
-    /// `Err` completes the sentence of a denial.
+    /// Checks one permission. `Err` holds the reason, worded as the end of a denial message.
     pub(super) fn check(&self, cx: &Context<'_>, need: &Need, keys: &Keys) -> Result<(), String> {
         let is_named = need
             .trust

@@ -18,14 +18,14 @@ fn time(state: &State, kind: &str, id: &str) -> Option<Millis> {
     Some(Record::<Time>::at(state, &RowKey::new(kind, id))?.data.at)
 }
 
-/// When a key expires, if it does. One whose expiry cannot be read has expired.
+/// When a key expires, if it does. A key whose expiry cannot be read counts as expired.
 #[must_use]
 pub fn expires_at(state: &State, id: &str) -> Option<Millis> {
     time(state, EXPIRY, id)
         .or_else(|| is_unreadable::<Time>(state, &RowKey::new(EXPIRY, id)).then_some(Millis(0)))
 }
 
-/// Within a quarter of an hour.
+/// When the key was last used, accurate to 15 minutes.
 pub fn last_used_at(state: &State, id: &str) -> Option<Millis> {
     time(state, LAST_USE, id)
 }

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 /// The characters of IAM's ids.
 pub const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// What IAM would call the user: `AIDA` and sixteen letters and digits, always the same for a name.
+/// A user id in IAM's format: `AIDA` and sixteen letters and digits. The same name always gives the same id.
 pub fn user_id(user: &str) -> String {
     let digest = Sha256::digest(user);
     let letters = digest.iter().take(16);
@@ -20,7 +20,7 @@ pub fn user_id(user: &str) -> String {
     format!("AIDA{}", letters.collect::<String>())
 }
 
-/// Whether a name of IAM or STS has so many characters, of letters, digits and `+=,.@_-`.
+/// Whether `name` has an allowed length, and contains only letters, digits and `+=,.@_-`.
 pub fn is_iam_name(name: &str, length: RangeInclusive<usize>) -> bool {
     let is_fit = |c: char| c.is_ascii_alphanumeric() || "+=,.@_-".contains(c);
     length.contains(&name.len()) && name.chars().all(is_fit)

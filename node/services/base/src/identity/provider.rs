@@ -9,24 +9,24 @@ use super::rows::no_such_entity;
 use crate::keychain::Keychain;
 use crate::records::{Encrypted, Record, Resource};
 
-/// A row from before state version 14 does not say who set its URL.
+/// The default of `is_guarded`. A row from before state version 14 does not record who set its URL.
 pub const fn guards_unknown_author() -> bool {
     true
 }
 
-/// Its id is its URL without `https://`, which is also the prefix of its condition keys.
+/// An OpenID Connect provider. The row's id is its URL without `https://`, which is also the prefix of its condition keys.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Provider {
     pub created_at: Millis,
     /// The audiences that its tokens may have.
     pub client_ids: Vec<String>,
-    /// Of certificates that are trusted beside the machine's CAs.
+    /// The thumbprints of certificates that are trusted in addition to the machine's CAs.
     pub thumbprints: Vec<String>,
     /// A JSON Web Key Set, used in place of the provider's.
     pub keys: Option<String>,
     /// Set if people sign in through it.
     pub sign_in: Option<SignIn>,
-    /// Whoever created it was no administrator, so its URLs pass the guard.
+    /// Whether the provider's URLs must pass the outbound guard, because its creator was not an administrator.
     #[serde(default = "guards_unknown_author")]
     pub is_guarded: bool,
 }
@@ -34,13 +34,13 @@ pub struct Provider {
 /// How people sign in.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct SignIn {
-    /// The cluster's, at the provider.
+    /// The cluster's client id at the provider.
     pub client_id: String,
     pub client_secret: Option<Encrypted>,
     /// Separated by spaces.
     pub scopes: String,
     pub claim: String,
-    /// A value of the claim, and a role's name. The first that matches applies.
+    /// Pairs of a claim value and a role name. The first matching pair applies.
     pub roles: Vec<(String, String)>,
 }
 
@@ -60,7 +60,7 @@ pub fn provider_id<'a>(arn_scope: &ArnScope, text: &'a str) -> &'a str {
 }
 
 impl Record<Provider> {
-    /// By ARN, URL or id.
+    /// Finds a provider by ARN, URL or id.
     pub fn find_provider(
         state: &State,
         arn_scope: &ArnScope,
@@ -71,7 +71,7 @@ impl Record<Provider> {
         })
     }
 
-    /// `None` for a public client.
+    /// Decrypts the client secret. Returns `None` for a public client.
     pub fn client_secret(&self, keychain: &Keychain) -> Result<Option<String>, Exception> {
         let secret = self
             .data

@@ -39,7 +39,7 @@ pub enum EntityKind {
 pub struct Entity {
     pub name: String,
     pub path: String,
-    /// A role that is deleted and created again gets another one, which ends its sessions.
+    /// The unique id. A role that is deleted and created again gets a new id, which invalidates its sessions.
     pub id: String,
     pub created_at: Millis,
     /// Documents by policy name.
@@ -48,7 +48,7 @@ pub struct Entity {
     pub attached: Vec<String>,
     /// Row ids of a user's groups.
     pub groups: BTreeSet<String>,
-    /// The rest is a role's.
+    /// This field and the following fields are used only for roles.
     pub trust_policy: Option<String>,
     pub description: Option<String>,
     pub max_session_s: Option<u64>,
@@ -57,12 +57,12 @@ pub struct Entity {
 impl EntityKind {
     pub const ALL: [Self; 3] = [Self::Group, Self::Role, Self::User];
 
-    /// As in an ARN.
+    /// The kind as ARNs spell it.
     pub fn word(self) -> &'static str {
         &self.row_kind()["iam:".len()..]
     }
 
-    /// As in the names of operations and members.
+    /// The kind as the names of operations and members spell it.
     pub fn title(self) -> &'static str {
         match self {
             Self::User => "User",
@@ -83,7 +83,8 @@ impl EntityKind {
         RowKey::new(self.row_kind(), &name.to_ascii_lowercase())
     }
 
-    /// A user who has an administrator's key and no row exists too. The first change to it stores its row.
+    /// Finds an entity by name. A user that has an administrator's key exists even without a row. The first change to such a user
+    /// stores its row.
     pub fn get(self, state: &State, name: &str) -> Option<Record<Entity>> {
         Record::at(state, &self.key(name)).or_else(|| {
             let mut keys = state
@@ -111,7 +112,7 @@ impl EntityKind {
         })
     }
 
-    /// The row ids of all of them, sorted.
+    /// The sorted row ids of all entities of this kind.
     pub fn ids(self, state: &State) -> BTreeSet<String> {
         let stored = state
             .table()
@@ -131,7 +132,7 @@ impl EntityKind {
             .filter_map(move |id| self.get(state, &id))
     }
 
-    /// One that is not stored yet.
+    /// Builds a new entity, without storing it.
     pub fn create(
         self,
         cx: &Context<'_>,
@@ -275,7 +276,8 @@ pub fn no_such_entity(text: String) -> Exception {
 /// The inline policy of a user that was created with a preset.
 pub const PRESET_POLICY: &str = "quorate-preset";
 
-/// What every user with a preset may do besides. It is not in the stored policy, because those of earlier releases need it too.
+/// Extra permissions for every user with a preset. They are not in the stored policy, because users that earlier releases created
+/// need them too.
 pub(crate) fn preset_supplement(user: &Entity) -> impl Iterator<Item = &'static str> {
     const TAG: &str = r#"{"Statement": {"Sid": "TagNewDefinitions", "Effect": "Allow", "Action": "ecs:TagResource", "Resource": "*",
         "Condition": {"StringEquals": {"ecs:CreateAction": "RegisterTaskDefinition"}}}}"#;

@@ -1,4 +1,5 @@
-//! Secrets in files: a key file has 64 hexadecimal digits on each line, and what only its reader may read.
+//! Reads and writes the key file, and other secret files that only their owner may read. Each line of a key file is a key of 64
+//! hexadecimal digits.
 
 use std::fs::{self};
 use std::io;
@@ -10,38 +11,39 @@ use super::{KEY_BYTES, Key, Keychain};
 use crate::entropy;
 
 const OTHERS: u32 = 0o077;
-/// A token that no key made is tried with each.
+/// Limits the keys in a file, because an invalid token is tried against every key.
 const KEYS_MAX: usize = 100;
 
-/// Why there is no keychain.
+/// Why the key file could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// Only the node with the lowest id may make one: two that were made apart would be two deployments.
-    #[error("key-file: {} is not there; copy it from another node, or from where you keep it, with mode 0600 (only the first node of a new deployment makes one)", path.display())]
+    /// The file does not exist. Only the node with the lowest id may create it, because two independently created files would
+    /// make two deployments.
+    #[error("key-file: {} does not exist; copy it from another node or from your backup, with mode 0600 (only the first node of a new deployment creates the file)", path.display())]
     Missing {
-        /// Where it should be.
+        /// The expected path.
         path: PathBuf,
     },
-    /// Others could read it.
-    #[error("key-file: {} has mode {mode:04o}, so that others can read it; run: chmod 600 {}", path.display(), path.display())]
+    /// Other users can read the file.
+    #[error("key-file: {} has mode {mode:04o}, so other users can read it; run: chmod 600 {}", path.display(), path.display())]
     Mode {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
         /// Its permissions.
         mode: u32,
     },
-    /// It holds something else.
+    /// The file does not contain keys.
     #[error("key-file: {} is not a key file: it should hold 64 hexadecimal digits on each line", path.display())]
     Malformed {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
     },
-    /// It cannot be read or made.
-    #[error("key-file: {} can not be read or made", path.display())]
+    /// The file cannot be read or created.
+    #[error("key-file: {} cannot be read or created", path.display())]
     Io {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -51,7 +53,7 @@ impl Keychain {
     /// Reads a key file.
     ///
     /// # Errors
-    /// [`KeyFileError`] says what to do.
+    /// Fails if the file is missing, unreadable, malformed, or readable by other users.
     pub fn load(path: &Path) -> Result<Self, KeyFileError> {
         let failed = |source: io::Error| match source.kind() {
             io::ErrorKind::NotFound => KeyFileError::Missing { path: path.into() },
@@ -72,14 +74,14 @@ impl Keychain {
         let roots = roots.ok_or_else(|| KeyFileError::Malformed { path: path.into() })?;
         let keychain = Self::new(roots[0]);
         let keys: Vec<_> = roots.into_iter().map(Key::new).collect();
-        // A node selects the key in use. For others, the newest is the best guess.
+        // A node selects the current key later. For other programs, the newest key is the best guess.
         let mut ring = keychain.ring.write();
         (ring.current, ring.keys) = (keys[keys.len() - 1].clone(), keys);
         drop(ring);
         Ok(keychain)
     }
 
-    /// What its key file holds, without the last line's end.
+    /// The content of the key file, without the final newline.
     pub fn text(&self) -> String {
         text_of(&self.ring.read().keys)
     }
@@ -91,7 +93,7 @@ impl Keychain {
         (keys.len() <= KEYS_MAX).then(|| (text_of(&keys), new.fingerprint.clone()))
     }
 
-    /// Takes the keys of another node's file that it lacks. They are in the file at `path` before they can be used.
+    /// Adds the missing keys from another node's key file. The keys are written to `path` before they can be used.
     ///
     /// # Errors
     /// If the text is of another deployment, or the file cannot be written.
@@ -99,7 +101,7 @@ impl Keychain {
         let roots = parse_all(text).filter(|_| self.holds(text));
         let roots =
             roots.ok_or_else(|| io::Error::other("these are the keys of another deployment"))?;
-        // Calls go on meanwhile, and other additions wait.
+        // An upgradable lock lets requests continue during the write, and makes other additions wait.
         let ring = self.ring.upgradable_read();
         let new = roots
             .into_iter()
@@ -115,10 +117,10 @@ impl Keychain {
         Ok(())
     }
 
-    /// Reads a key file, or makes it where there is none.
+    /// Reads a key file, or creates it if it does not exist.
     ///
     /// # Errors
-    /// [`KeyFileError`] says what to do.
+    /// Fails if the file cannot be read or created, is malformed, or is readable by other users.
     pub fn load_or_make(path: &Path) -> Result<Self, KeyFileError> {
         match Self::load(path) {
             Err(KeyFileError::Missing { .. }) => {
@@ -139,7 +141,7 @@ fn text_of(keys: &[Arc<Key>]) -> String {
     lines.join("\n")
 }
 
-/// At least one key.
+/// Parses a key file, which must have at least one key.
 pub(super) fn parse_all(text: &str) -> Option<Vec<[u8; KEY_BYTES]>> {
     let roots: Vec<_> = text.trim_end().lines().map(parse).collect::<Option<_>>()?;
     (1..=KEYS_MAX).contains(&roots.len()).then_some(roots)
@@ -149,12 +151,12 @@ pub(super) fn parse(text: &str) -> Option<[u8; KEY_BYTES]> {
     hex::FromHex::from_hex(text.trim_end()).ok()
 }
 
-/// Writes a file that only this user may read, whole or not at all; once this returns it outlives any crash.
+/// Atomically writes a file that only its owner may read. The file is durable when this returns.
 pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     quorate_files::write_secret(path, text.as_bytes())
 }
 
-/// Removes such a file, if it is there.
+/// Removes a secret file, if it exists.
 pub fn remove_secret(path: &Path) -> io::Result<()> {
     quorate_files::remove_file(path)
 }

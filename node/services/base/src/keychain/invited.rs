@@ -1,12 +1,14 @@
-//! How the deployment's secret comes to an invited node: sealed with a secret of its own, which only its token has. What the node shows of that
-//! secret lets it in, and opens nothing: who listens between nodes learns neither.
+//! Transfers the key file to an invited node, encrypted with a secret that only the node's join token contains.
+//!
+//! To join, the node presents a proof that is derived from the secret. The proof decrypts nothing, so an eavesdropper learns
+//! neither the secret nor the key file.
 
 use quorate_core::state::Sealed;
 use sha2::{Digest as _, Sha256};
 
 use super::{KEY_BYTES, Keychain, NONCE_BYTES, NotOpened, derived};
 
-/// What the key file is sealed as.
+/// The name that the encrypted key file is bound to.
 const NAME: &str = "key file";
 
 /// The secret in one node's token.
@@ -14,7 +16,7 @@ const NAME: &str = "key file";
 pub struct TokenSecret([u8; KEY_BYTES]);
 
 impl Keychain {
-    /// The secret of the token of `node`. Every node of the deployment comes to the same; a node id is given once.
+    /// The secret in the join token of `node`. Every node derives the same secret, and a node id is never reused.
     #[must_use]
     pub fn token_secret(&self, node: u64) -> TokenSecret {
         TokenSecret(derived(
@@ -23,7 +25,7 @@ impl Keychain {
         ))
     }
 
-    /// What the key file holds, for the node with this token only.
+    /// Encrypts the key file's content, so that only the holder of `token` can read it.
     #[must_use]
     pub fn sealed_for(&self, token: &TokenSecret, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let text = self.text();
@@ -44,22 +46,22 @@ impl TokenSecret {
         hex::encode(self.0)
     }
 
-    /// What the node shows.
+    /// The proof that the node presents when it joins.
     #[must_use]
     pub fn proof(&self) -> [u8; KEY_BYTES] {
         derived(&self.0, "proof")
     }
 
-    /// What is kept of it: who reads the log cannot show it.
+    /// The hash that is stored in place of the proof, so that a reader of the Raft log cannot present the proof.
     #[must_use]
     pub fn hash_of(proof: &[u8]) -> [u8; KEY_BYTES] {
         Sha256::digest(proof).into()
     }
 
-    /// What the key file has to hold.
+    /// Decrypts the key file's content.
     ///
     /// # Errors
-    /// [`NotOpened`].
+    /// Fails if the data is damaged, or was encrypted for another token.
     pub fn open(&self, sealed: Vec<u8>) -> Result<String, NotOpened> {
         let keychain = Keychain::new(self.0);
         let sealed = Sealed {

@@ -1,7 +1,10 @@
-//! The deployment's secret: keys of 32 bytes in a key file, the same at every node, and what is made of them. A rotation adds a key.
+//! The deployment's root keys, and the keys derived from them. Every node has the same key file of 32-byte keys. A rotation adds a key.
 //!
-//! What is sealed with it may stand in the log, in snapshots and on the wire between nodes: whoever has these and not the file can open
-//! nothing. XChaCha20-Poly1305 (RFC 8439, with the nonce of draft-irtf-cfrg-xchacha): a nonce of 24 bytes may be drawn at random for ever.
+//! To *seal* is to encrypt and authenticate, and to *open* is to verify and decrypt. Sealed values may appear in the Raft log, in
+//! snapshots and on the network, because they cannot be read without the key file.
+//!
+//! The cipher is XChaCha20-Poly1305 (RFC 8439, with the nonce of draft-irtf-cfrg-xchacha). Its 24-byte nonce is long enough to be
+//! chosen at random indefinitely.
 
 mod file;
 mod invited;
@@ -27,14 +30,14 @@ pub use self::file::{remove_secret, write_secret};
 pub use self::invited::TokenSecret;
 pub use self::stream::{Encryptor, decrypted, decrypted_with};
 
-/// Bytes of the secret, and of what is derived from it.
+/// The length of a root key, and of a derived key.
 pub const KEY_BYTES: usize = 32;
-/// What stands before each ciphertext.
+/// The length of the nonce that precedes each ciphertext.
 pub const NONCE_BYTES: usize = 24;
 /// Hexadecimal digits by which people compare two key files.
 const FINGERPRINT_DIGITS: usize = 16;
 
-/// What was sealed with another key file, or is damaged.
+/// Decryption failed: the value was sealed with another key file, or is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("sealed with another key file, or damaged")]
 pub struct NotOpened;
@@ -66,20 +69,20 @@ impl Key {
     }
 }
 
-/// What a rotation changes.
+/// The part of a keychain that a rotation changes.
 struct Ring {
     /// In the order of the file.
     keys: Vec<Arc<Key>>,
-    /// It seals, and it alone opens the tokens that callers show.
+    /// The key that seals new values. Callers' tokens are accepted only with this key.
     current: Arc<Key>,
 }
 
-/// The secret of a deployment, at hand.
+/// The keys of a deployment, in memory.
 pub struct Keychain {
-    /// It identifies the deployment.
+    /// The first key, which identifies the deployment.
     first: Arc<Key>,
     ring: RwLock<Ring>,
-    /// Somebody may call though the table of access keys is empty.
+    /// Whether the node's settings define access keys, which work even if the table of access keys is empty.
     has_keys_in_settings: bool,
 }
 
@@ -98,20 +101,20 @@ impl Keychain {
         }
     }
 
-    /// The same on a node whose own settings name access keys, or do not.
+    /// Records whether this node's settings define access keys.
     #[must_use]
     pub fn with_keys_in_settings(mut self, has_some: bool) -> Self {
         self.has_keys_in_settings = has_some;
         self
     }
 
-    /// Whether access keys stand in the settings of this node.
+    /// Whether this node's settings define access keys.
     #[must_use]
     pub fn has_keys_in_settings(&self) -> bool {
         self.has_keys_in_settings
     }
 
-    /// That of the first key. By this people and nodes tell deployments apart; it gives nothing away.
+    /// The first key's fingerprint, which identifies the deployment. It reveals nothing about the key.
     #[must_use]
     pub fn fingerprint(&self) -> &str {
         &self.first.fingerprint
@@ -150,13 +153,13 @@ impl Keychain {
         Arc::clone(&self.ring.read().current)
     }
 
-    /// That of the key which seals.
+    /// The fingerprint of the current key.
     #[must_use]
     pub fn current_fingerprint(&self) -> String {
         self.current().fingerprint.clone()
     }
 
-    /// Seals a text for one name, with a nonce that was never used before. It opens under that name only.
+    /// Encrypts `text` and binds it to `name`, so that it decrypts only under that name. The nonce must never be reused.
     #[must_use]
     pub fn seal(&self, name: &str, text: &str, nonce: [u8; NONCE_BYTES]) -> Sealed {
         let (key, msg, aad) = (self.current(), text.as_bytes(), name.as_bytes());
@@ -173,7 +176,7 @@ impl Keychain {
     /// The text that was sealed for this name.
     ///
     /// # Errors
-    /// [`NotOpened`].
+    /// Fails if the value is damaged, or was sealed with another key file or name.
     pub fn open(&self, name: &str, sealed: &Sealed) -> Result<String, NotOpened> {
         let key = self.key(&sealed.with);
         key.as_ref()
@@ -194,7 +197,7 @@ impl Keychain {
         serde_json::from_str(&self.current().open(name, &bytes)?).ok()
     }
 
-    /// The same with any key, and that key's fingerprint. Whoever has an old key file can have made the token.
+    /// Decrypts a token with any key, and also returns that key's fingerprint. Anyone with an old key file could have forged such a token.
     pub fn open_token_with_any_key<T: DeserializeOwned>(
         &self,
         name: &str,
@@ -211,13 +214,13 @@ impl Keychain {
         keys.find_map(|key| Some((Arc::clone(key), key.open(name, &bytes)?)))
     }
 
-    /// A key for one purpose; two purposes know nothing of each other. A rotation does not change it.
+    /// Derives a key for one purpose. Keys for different purposes are independent. A rotation does not change the result.
     #[must_use]
     pub fn derive(&self, purpose: &str) -> [u8; KEY_BYTES] {
         derived(&self.first.root, purpose)
     }
 
-    /// The same from the key in use and from each newer one, the newest last.
+    /// Derives a key for `purpose` from the current key and from each newer key, the newest last.
     #[must_use]
     pub fn derive_from_unreplaced(&self, purpose: &str) -> Vec<[u8; KEY_BYTES]> {
         let ring = self.ring.read();
@@ -228,7 +231,7 @@ impl Keychain {
         keys.map(|key| derived(&key.root, purpose)).collect()
     }
 
-    /// The same from the key that made a token.
+    /// Derives a key for `purpose` from the key that sealed `token`.
     pub fn derive_for_token(&self, name: &str, token: &str, purpose: &str) -> [u8; KEY_BYTES] {
         let key = self
             .token_key(name, token)
@@ -236,7 +239,7 @@ impl Keychain {
         derived(&key.root, purpose)
     }
 
-    /// The same from each key, by its fingerprint.
+    /// Derives a key for `purpose` from every key, paired with that key's fingerprint.
     pub fn derive_from_each(&self, purpose: &str) -> Vec<(String, [u8; KEY_BYTES])> {
         let ring = self.ring.read();
         ring.keys

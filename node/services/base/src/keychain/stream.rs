@@ -1,7 +1,7 @@
 //! Encrypts a backup with a key file: XChaCha20-Poly1305 in the STREAM construction, so that cutting or reordering is detected.
 //!
-//! The file is `qrenc001`, the fingerprint of the key, a random nonce prefix, and frames. A frame is a flag for the last one, its length, and
-//! its ciphertext.
+//! The file consists of `qrenc001`, the key's fingerprint, a random nonce prefix, and frames. Each frame has a flag that marks
+//! the last frame, a length, and the ciphertext.
 
 use std::borrow::Borrow;
 use std::io::{self, BufRead, Read, Write};
@@ -148,7 +148,7 @@ fn decryptor<'a, K: Borrow<Keychain>>(
     let key = keychain.key(&wanted);
     let key = key.ok_or_else(|| {
         wrong(format!(
-            "the given one is {}",
+            "the given key file is {}",
             keychain.current_fingerprint()
         ))
     })?;

@@ -1,4 +1,4 @@
-//! A secret opens with its key file and under its name only, and a key file is made once, for one reader.
+//! Tests that a secret decrypts only with its key file and name, and that a key file is created once and is readable only by its owner.
 
 #![allow(clippy::unwrap_used)]
 use std::fs::{self, Permissions};

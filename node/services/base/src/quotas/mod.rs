@@ -1,6 +1,6 @@
-//! Quotas: how many of each kind of resource the state takes. An administrator can change them.
+//! Quotas limit how many resources of each kind are stored. An administrator can change them.
 //!
-//! A quota is checked on the state that a write is decided on, so concurrent writes can exceed it by a few.
+//! A quota is checked before a write is proposed, so concurrent writes can exceed it by a few.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{Command, State};
@@ -19,11 +19,11 @@ pub const BLOB_MIB: &str = "quorate:blob-mib";
 const OTHER: &str = "other";
 const VALUE_MAX: u64 = 100_000_000;
 
-/// The name, the default and what it counts. The name of a quota on rows of the generic table is their kind.
+/// Each quota's name, default value and description. A quota on rows of the generic table is named after their kind.
 #[rustfmt::skip]
 pub const QUOTAS: &[(&str, usize, &str)] = &[
     ("acm:certificate", 2_500, "Certificates"),
-    ("application-autoscaling:scalable-target", 3_000, "Scalable targets. The leader reads the metrics of each every few seconds"),
+    ("application-autoscaling:scalable-target", 3_000, "Scalable targets. The leader reads the metrics of each target every few seconds"),
     ("cloudwatch:alarm", 5_000, "Alarms"),
     ("cloudwatch:dashboard", 500, "Dashboards"),
     ("ec2:egress-only-internet-gateway", 1_000, "Egress-only internet gateways"),
@@ -43,10 +43,10 @@ pub const QUOTAS: &[(&str, usize, &str)] = &[
     ("ecs:account-setting", 100_000, "Account settings of all principals"),
     ("ecs:capacity-provider", 10_000, "Capacity providers"),
     ("ecs:cluster", 10_000, "Clusters"),
-    ("ecs:container-instance", 100_000, "Container instances, for RegisterContainerInstance. Join tokens limit agents"),
+    ("ecs:container-instance", 100_000, "Container instances. Only RegisterContainerInstance checks this quota; agents are limited by their join tokens"),
     (DESIRED_COUNT, 100_000, "The desiredCount of one service, and the capacity of a scalable target"),
     ("ecs:service", 50_000, "Services"),
-    ("ecs:task", 1_000_000, "Tasks, with the stopped ones that are kept, for RunTask, StartTask, schedules and rules"),
+    ("ecs:task", 1_000_000, "Tasks, including stopped tasks that are still stored. RunTask, StartTask, schedules and rules check this quota"),
     ("ecs:task-definition", 200_000, "Revisions of all task definitions, until they are deleted"),
     ("elasticfilesystem:access-point", 10_000, "Access points"),
     ("elasticfilesystem:file-system", 1_000, "File systems"),
@@ -68,10 +68,10 @@ pub const QUOTAS: &[(&str, usize, &str)] = &[
     ("logs:metric-filter", 5_000, "Metric filters"),
     ("quorate:blob", 200_000, "Blobs: the layers and manifests of all images"),
     (BLOB_MIB, 102_400, "The size of all blobs, in MiB"),
-    ("quorate:delivery", 20_000, "Messages that wait, counted once for each recipient. Alarms and alerts may exceed it"),
+    ("quorate:delivery", 20_000, "Messages that wait for delivery, counted once for each recipient. Alarms and alerts may exceed this quota"),
     ("quorate:recipient", 2_000, "Subscriptions of all topics, and recipients of alerts"),
     ("route53:hostedzone", 500, "Hosted zones"),
-    ("route53:record-set", 10_000, "Record sets of all hosted zones. Every instance holds them"),
+    ("route53:record-set", 10_000, "Record sets of all hosted zones. Every container instance keeps a copy of all record sets"),
     ("scheduler:schedule", 50_000, "Schedules"),
     ("scheduler:schedule-group", 500, "Schedule groups"),
     ("secretsmanager:secret", 500_000, "Secrets"),
@@ -79,7 +79,7 @@ pub const QUOTAS: &[(&str, usize, &str)] = &[
     ("servicediscovery:service", 5_000, "Cloud Map services"),
     ("sns:topic", 1_000, "Topics"),
     ("ssm:parameter", 100_000, "Parameters"),
-    (OTHER, 1_000_000, "Each other kind of row that calls create, such as listeners and registered targets"),
+    (OTHER, 1_000_000, "Any other kind of resource, such as listeners or registered targets. Each kind is counted separately"),
 ];
 
 /// A quota that was changed. Its id is the quota's name.
@@ -105,7 +105,7 @@ pub fn limit(state: &State, name: &str) -> usize {
 }
 
 fn used(state: &State, name: &str) -> usize {
-    // The state's iterators know their lengths, and some are long.
+    // Avoids counting: the state's iterators know their lengths, and some are long.
     fn length(all: &impl Iterator) -> usize {
         all.size_hint().0
     }
@@ -123,13 +123,13 @@ fn used(state: &State, name: &str) -> usize {
     }
 }
 
-/// Refuses `count` of something, if that is more than its quota.
+/// Rejects `count` of something, if that is more than its quota.
 fn check_count(state: &State, name: &str, count: usize) -> Result<(), Exception> {
     let (max, (quota, ..)) = (limit(state, name), entry(name));
     if count <= max {
         return Ok(());
     }
-    // The error that the operation's model has.
+    // Use the error that the operation's model declares.
     let kind = match name {
         "ecs:capacity-provider" => Kind::LimitExceeded,
         "route53:hostedzone" => Kind::Modeled("TooManyHostedZones"),
@@ -146,7 +146,7 @@ fn check_count(state: &State, name: &str, count: usize) -> Result<(), Exception>
     ))
 }
 
-/// Refuses a number of tasks for one service.
+/// Rejects a service's desired count if it exceeds the quota.
 pub fn check_desired(state: &State, count: u64) -> Result<(), Exception> {
     check_count(
         state,
@@ -155,7 +155,7 @@ pub fn check_desired(state: &State, count: u64) -> Result<(), Exception> {
     )
 }
 
-/// Refuses a write that adds to what is at its quota. Handlers whose clients match on another error have checked before.
+/// Rejects a write that would exceed a quota. Handlers whose clients expect a different error check their quota earlier.
 pub fn check(state: &State, intent: &Intent) -> Result<(), Exception> {
     let add = |name: &str, count: usize| check_count(state, name, used(state, name) + count);
     let desire = |count| check_desired(state, count);
@@ -223,7 +223,7 @@ fn shown(state: &State, name: &str, value: usize) -> admin::Quota {
     }
 }
 
-/// DescribeQuotas.
+/// Handles DescribeQuotas.
 pub fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::QuotaList, Exception> {
     let each = QUOTAS
         .iter()
@@ -241,7 +241,7 @@ pub struct SetRequest {
     value: Option<u64>,
 }
 
-/// SetQuota.
+/// Handles SetQuota.
 pub fn set(
     cx: &Context<'_>,
     request: SetRequest,
@@ -252,7 +252,7 @@ pub fn set(
         return Err(Exception::new(
             Kind::ResourceNotFound,
             format!(
-                "There is no quota {:.128}. `quorate quota ls` lists them.",
+                "There is no quota {:.128}. To list the quotas, run: quorate quota ls",
                 request.name
             ),
         ));

@@ -1,9 +1,11 @@
-//! What Amazon's agent calls, as calls: RegisterContainerInstance, DiscoverPollEndpoint, SubmitTaskStateChange, SubmitContainerStateChange and
-//! SubmitAttachmentStateChanges.
+//! The API operations that Amazon's ECS agent calls: RegisterContainerInstance, DiscoverPollEndpoint, SubmitTaskStateChange,
+//! SubmitContainerStateChange and SubmitAttachmentStateChanges.
 //!
-//! An instance that is registered so is known, described, listed, tagged and deregistered like any other. It is not connected: nobody has told it what to
-//! run, so nothing is placed on it, as in ECS on an instance whose agent is away. States of tasks are taken as an agent's report would be: forward only, as
-//! often as one likes. Where the instance's own agent is connected it is the one who knows, and others are refused.
+//! An instance that is registered through the API can be described, listed, tagged and deregistered like any other. It has no
+//! connected agent, so, as in ECS, no task is placed on it.
+//!
+//! A submitted task status is treated like an agent's report: it is idempotent, and only moves the status forward. While the
+//! instance's own agent is connected, that agent is authoritative and submissions are rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,11 +27,11 @@ use super::refusals::{self, has_agent};
 use super::render::instance::{Include, InstanceJson};
 use super::{clusters, instances, render, tasks};
 
-/// ECS itself gives some fifty.
+/// The maximum number of attributes. ECS itself sets about fifty.
 const ATTRIBUTES_MAX: usize = 512;
-/// ECS: characters of a name and a value of an attribute, and of the versions.
+/// ECS's limit on the length of an attribute's name, its value, and the version strings.
 const TEXT_MAX: usize = 255;
-/// ECS: characters of a reason.
+/// ECS's limit on the length of a reason.
 const REASON_MAX: usize = 1024;
 
 #[derive(Default, Deserialize)]
@@ -38,7 +40,7 @@ struct Register {
     cluster: Option<String>,
     container_instance_arn: Option<String>,
     client_token: Option<String>,
-    total_resources: Vec<Stated>,
+    total_resources: Vec<ReportedResource>,
     version_info: Version,
     attributes: Vec<Attribute>,
     platform_devices: Vec<Device>,
@@ -47,7 +49,7 @@ struct Register {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Stated {
+struct ReportedResource {
     name: String,
     integer_value: i64,
     string_set_value: Vec<String>,
@@ -80,8 +82,9 @@ struct Registered<'a> {
     container_instance: InstanceJson<'a>,
 }
 
-/// RegisterContainerInstance: a new instance, or with `containerInstanceArn` the one it was before. The identity document is not looked at: external
-/// instances have none, and what it would prove the signature of the call proves. A `clientToken` that comes again is the same instance's.
+/// Registers a new instance, or re-registers the instance in `containerInstanceArn`. A repeated `clientToken` refers to the same instance.
+///
+/// The identity document is ignored: external instances have none, and the request's signature already authenticates the caller.
 pub fn register(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let register: Register = input.read()?;
     let cluster = clusters::named(cx, register.cluster.as_deref())?;
@@ -138,8 +141,8 @@ pub fn register(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     Ok(Intent::Change(Command::RegisterInstance(Box::new(new))))
 }
 
-/// CPU and MEMORY have to be there; GPUs are counted from the platform's devices.
-fn resources(stated: &[Stated], devices: &[Device]) -> Result<Resources, Exception> {
+/// Parses the instance's resources. CPU and MEMORY are required. GPUs are counted from the platform devices.
+fn resources(stated: &[ReportedResource], devices: &[Device]) -> Result<Resources, Exception> {
     let amount = |name: &str| {
         let found = stated.iter().find(|resource| resource.name == name);
         let amount = found.and_then(|resource| u64::try_from(resource.integer_value).ok());
@@ -182,7 +185,7 @@ fn attributes(stated: Vec<Attribute>) -> Result<BTreeMap<String, String>, Except
     pairs.collect()
 }
 
-/// The answer of RegisterContainerInstance, with every attribute as it was sent: agents end where one is missing.
+/// Renders the response of RegisterContainerInstance. It echoes every attribute, because agents exit if one is missing.
 pub fn registered(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Instance { id, .. } = &outcome.reply else {
         return Err(outcome.unexpected_reply());
@@ -213,8 +216,8 @@ struct Discovered {
     service_connect_endpoint: String,
 }
 
-/// DiscoverPollEndpoint: the API of a node, which is where the call itself came to. Amazon's own agent would open its streams there, and be refused: our agents
-/// have another protocol.
+/// DiscoverPollEndpoint: returns the API address of the called node. Amazon's agent would open its streams there and be rejected,
+/// because Quorate's agents use another protocol.
 pub fn discover(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let discover: Discover = input.read()?;
     let cluster = clusters::named(cx, discover.cluster.as_deref())?;
@@ -226,7 +229,7 @@ pub fn discover(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     }
     let present = || cx.state.present_nodes();
     let here = present().find(|record| record.node == cx.node);
-    // A node that has just started may not have made itself known yet.
+    // A node that has just started may not have registered its address yet.
     let node = here.or_else(|| present().next()).ok_or_else(|| {
         Exception::server("No node has registered its address yet. Retry in a moment.")
     })?;
@@ -278,7 +281,7 @@ struct AttachmentChange {
     attachment_arn: String,
 }
 
-/// SubmitTaskStateChange.
+/// Handles SubmitTaskStateChange.
 pub fn submit_task(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let change: TaskChange = input.read()?;
     check_attachments(&change.attachments)?;
@@ -314,7 +317,7 @@ struct OneContainer {
     container: ContainerChange,
 }
 
-/// SubmitContainerStateChange: the task stays what it is until it is said to be something else.
+/// SubmitContainerStateChange: updates a container, and leaves the task's own status unchanged.
 pub fn submit_container(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let change: OneContainer = input.read()?;
     let (task, instance) = reported(cx, change.cluster.as_deref(), &change.task)?;
@@ -350,7 +353,7 @@ fn check_attachments(attachments: &[AttachmentChange]) -> Result<(), Exception> 
     }
 }
 
-/// The task, and its instance, whose agent is not there to report itself.
+/// Finds the task and its instance. Fails if the instance's own agent is connected.
 fn reported<'a>(
     cx: &Context<'a>,
     cluster: Option<&str>,
@@ -437,7 +440,7 @@ fn accepted() -> Bytes {
     })
 }
 
-/// The answer of SubmitTaskStateChange and SubmitContainerStateChange.
+/// Renders the response of SubmitTaskStateChange and SubmitContainerStateChange.
 pub fn submitted(_: &Context<'_>, _: &Outcome) -> Result<Bytes, Exception> {
     Ok(accepted())
 }

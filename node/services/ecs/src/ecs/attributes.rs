@@ -1,4 +1,5 @@
-//! Attributes of container instances: what people put there, and what agents report. Targets are container instances of one cluster.
+//! PutAttributes, DeleteAttributes and ListAttributes. A container instance has custom attributes, which users set, and
+//! attributes that its agent reports.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use super::render::{self, text};
 use super::{clusters, instances};
 
-/// ECS: attributes in one call.
+/// ECS's limit on the number of attributes in one call.
 const ATTRIBUTES_MAX: usize = 10;
-/// ECS: characters of a name, and of a value.
+/// ECS's limit on the length of an attribute's name or value.
 const TEXT_MAX: usize = 128;
 
 #[derive(Default, Deserialize)]
@@ -37,13 +38,13 @@ struct AttributesRequest {
     target_id: String,
 }
 
-/// PutAttributes: new ones, or others in their place.
+/// PutAttributes: adds attributes, or replaces their values.
 pub fn put(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let attributes = read(cx, input)?;
     Ok(Intent::Change(Command::PutAttributes { attributes }))
 }
 
-/// DeleteAttributes: by name; what the agent reports stays.
+/// DeleteAttributes: deletes custom attributes by name. Attributes that the agent reports are kept.
 pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let attributes = read(cx, input)?;
     Ok(Intent::Change(Command::DeleteAttributes { attributes }))
@@ -73,7 +74,7 @@ impl AttributesRequest {
     }
 }
 
-/// ECS: 1 to 128 letters, numbers and some signs, with no space at either end.
+/// Applies ECS's rule: 1 to 128 letters, numbers and characters of `signs`, with no space at either end.
 fn check_text(what: &str, text: &str, signs: &str) -> Result<(), Exception> {
     let is_known = |c: char| c.is_alphanumeric() || signs.contains(c);
     let is_good = (1..=TEXT_MAX).contains(&text.chars().count())
@@ -83,7 +84,7 @@ fn check_text(what: &str, text: &str, signs: &str) -> Result<(), Exception> {
         return Ok(());
     }
     Err(Exception::invalid_parameter(format!(
-        "Invalid attribute {what} {text:?}: 1 to {TEXT_MAX} letters, numbers and {signs:?}, without a space at either end."
+        "Invalid attribute {what} {text:?}: it must have 1 to {TEXT_MAX} letters, numbers and {signs:?}, without a space at either end."
     )))
 }
 
@@ -111,7 +112,7 @@ struct AttributeJson<'a> {
     target_id: String,
 }
 
-/// The answer of PutAttributes and DeleteAttributes.
+/// Renders the response of PutAttributes and DeleteAttributes.
 pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Attributes(attributes) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
@@ -138,17 +139,17 @@ struct Filter {
     attribute_value: Option<String>,
 }
 
-/// Where a page ends: an instance and the name of one of its attributes.
+/// A pagination cursor: an instance and an attribute name.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Place(InstanceId, String);
+struct Cursor(InstanceId, String);
 
-impl fmt::Display for Place {
+impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.0, self.1)
     }
 }
 
-impl FromStr for Place {
+impl FromStr for Cursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -157,7 +158,7 @@ impl FromStr for Place {
     }
 }
 
-/// ListAttributes: of all instances that were not deregistered, by instance and name.
+/// ListAttributes: lists the attributes of all registered instances, sorted by instance and name.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let filter: Filter = input.read()?;
@@ -181,7 +182,7 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
         name.is_none_or(|name| name == *has_name) && value.is_none_or(|value| value == *has_value)
     });
     let place =
-        |(instance, name, _): &(&Instance, &str, &str)| Place(instance.id, (*name).to_owned());
+        |(instance, name, _): &(&Instance, &str, &str)| Cursor(instance.id, (*name).to_owned());
     let page = paging.page(Order::Ascending, wanted, place)?;
     let shown = page
         .items

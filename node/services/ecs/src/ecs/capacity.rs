@@ -1,5 +1,5 @@
-//! Capacity providers: CreateCapacityProvider, DescribeCapacityProviders, UpdateCapacityProvider, DeleteCapacityProvider; and
-//! PutClusterCapacityProviders, what a cluster runs tasks on.
+//! Capacity providers: CreateCapacityProvider, DescribeCapacityProviders, UpdateCapacityProvider, DeleteCapacityProvider and
+//! PutClusterCapacityProviders.
 //!
 //! [`crate::fleet`] carries out managed scaling. Managed instances are refused.
 
@@ -21,9 +21,9 @@ use super::render::capacity::ProviderJson;
 use super::render::{self, Failure};
 use super::{clusters, refusals, strategy};
 
-/// ECS: providers in one DescribeCapacityProviders.
+/// ECS's limit on the number of providers in one DescribeCapacityProviders.
 const DESCRIBED_MAX: usize = 100;
-/// ECS: providers on a page of it.
+/// ECS's page size for DescribeCapacityProviders.
 const PAGE: usize = 10;
 
 #[derive(Default, Deserialize)]
@@ -36,7 +36,7 @@ struct Create {
     tags: Tags,
 }
 
-/// CreateCapacityProvider. One without an Auto Scaling group has the instances that are marked with its name.
+/// Handles CreateCapacityProvider. A provider without an Auto Scaling group consists of the instances that are marked with its name.
 pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let create: Create = input.clone().read()?;
     refuse_managed_instances(
@@ -93,7 +93,8 @@ fn check_prefix(name: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-/// Draining and protection apply to the machines that managed scaling removes. An older leader would ignore all three.
+/// Validates managed scaling, draining and termination protection. The last two apply to the machines that scaling removes. An
+/// older leader would ignore all three.
 fn check_managed(cx: &Context<'_>, provider: &Map<String, Value>) -> Result<(), Exception> {
     let scaling = provider.get("managedScaling").unwrap_or(&Value::Null);
     let is_on = |member: &str| provider.get(member).is_some_and(|value| value == "ENABLED");
@@ -123,7 +124,7 @@ fn check_managed(cx: &Context<'_>, provider: &Map<String, Value>) -> Result<(), 
     Ok(())
 }
 
-/// The name at the end of an ARN of an Auto Scaling group, which may be the name alone.
+/// The name of an Auto Scaling group, given as an ARN or as a bare name.
 fn group_of(arn: &str) -> Result<String, Exception> {
     let name = if arn.starts_with("arn:") {
         arn.split_once(":autoScalingGroupName/")
@@ -148,14 +149,14 @@ struct Update {
     managed_instances_provider: Option<Map<String, Value>>,
 }
 
-/// UpdateCapacityProvider: what is said changes, the rest stays.
+/// UpdateCapacityProvider: changes only the members that the request sets.
 pub fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let update: Update = input.read()?;
     refuse_managed_instances(
         update.managed_instances_provider.as_ref(),
         update.cluster.as_ref(),
     )?;
-    let provider = made(cx, &update.name)?;
+    let provider = find_custom(cx, &update.name)?;
     let given = update.auto_scaling_group_provider.unwrap_or_default();
     let mut document = provider.document.object();
     match document.get_mut("autoScalingGroupProvider") {
@@ -188,17 +189,17 @@ pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let delete: Delete = input.read()?;
     refuse_managed_instances(None, delete.cluster.as_ref())?;
     if strategy::provider(cx, &delete.capacity_provider).is_err() {
-        // ECS has other words here than elsewhere, and Terraform knows by them that somebody else was faster.
+        // ECS uses a different message here than elsewhere. Terraform matches on it to detect that the provider is already deleted.
         return Err(Exception::client(
             "The specified capacity provider does not exist. Specify a valid name or ARN and try again.",
         ));
     }
-    let name = made(cx, &delete.capacity_provider)?.name.clone();
+    let name = find_custom(cx, &delete.capacity_provider)?.name.clone();
     Ok(Intent::Change(Command::DeleteProvider { name }))
 }
 
-/// One that somebody made, and that is not deleted.
-fn made<'a>(cx: &Context<'a>, text: &str) -> Result<&'a CapacityProvider, Exception> {
+/// Finds a provider that a user created and has not deleted.
+fn find_custom<'a>(cx: &Context<'a>, text: &str) -> Result<&'a CapacityProvider, Exception> {
     let name = strategy::provider(cx, text)?;
     cx.state.provider(&name).ok_or_else(|| {
         Exception::invalid_parameter(format!(
@@ -213,7 +214,7 @@ struct Answer {
     capacity_provider: ProviderJson,
 }
 
-/// The answer of CreateCapacityProvider, UpdateCapacityProvider and DeleteCapacityProvider.
+/// Renders the response of CreateCapacityProvider, UpdateCapacityProvider and DeleteCapacityProvider.
 pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Provider(name) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
@@ -242,7 +243,8 @@ struct Described {
     next_token: Option<String>,
 }
 
-/// DescribeCapacityProviders: those named, deleted ones included; else all by name, of one cluster if the caller says which. Both in pages.
+/// DescribeCapacityProviders: returns the named providers, including deleted ones. Without names, it returns all providers,
+/// optionally of one cluster. Both forms are paginated.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let describe: Describe = input.read()?;
@@ -258,7 +260,7 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
         .transpose()?;
     let with_tags = describe.include.iter().any(|field| field == "TAGS");
     let show = |name: &ProviderName| match cx.state.provider(name) {
-        Some(made) => ProviderJson::of(cx.state, cx.arn_scope, made, with_tags),
+        Some(custom) => ProviderJson::of(cx.state, cx.arn_scope, custom, with_tags),
         None => ProviderJson::reserved(cx.arn_scope, name),
     };
     let is_wanted = |name: &ProviderName| {
@@ -277,7 +279,7 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
         described.next_token = page.next_token;
         return Ok(render::body(&described));
     }
-    // In the caller's order, and a name may come twice: a page ends at a place in the list.
+    // Results keep the request's order and a name may repeat, so the cursor is a position in the list.
     let named = describe.capacity_providers.iter().enumerate();
     let page = paging.page_of(PAGE, Order::Ascending, named, |(place, _)| *place)?;
     described.next_token = page.next_token;
@@ -298,7 +300,7 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     Ok(render::body(&described))
 }
 
-/// All that a cluster may have, by name.
+/// The sorted names of all providers that can be attached to a cluster.
 fn all(cx: &Context<'_>) -> Vec<ProviderName> {
     let active = cx
         .state
@@ -319,7 +321,7 @@ struct Put {
     wanted: ClusterCapacityRequest,
 }
 
-/// PutClusterCapacityProviders: instead of all that there was.
+/// PutClusterCapacityProviders: replaces the cluster's providers and default strategy.
 pub fn put(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let put: Put = input.read()?;
     let name = clusters::named(cx, Some(&put.cluster))?;

@@ -1,4 +1,4 @@
-//! The settings and capacity providers of a cluster, as CreateCluster and the calls that change them take them.
+//! Validates a cluster's settings and capacity providers, for the operations that create or update a cluster.
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::Capacity;
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::refusals;
 use super::strategy::{self, Item};
 
-/// What a cluster can be told of CloudWatch's Container Insights. Quorate keeps it for whoever reads it; its own figures are on each node.
+/// The values of the `containerInsights` setting.
 const INSIGHTS: [&str; 3] = ["enhanced", "enabled", "disabled"];
 
 /// An entry of `settings`.
@@ -19,20 +19,20 @@ pub(crate) struct Setting {
     value: String,
 }
 
-/// Refuses settings that no cluster has, and values that they can not have.
+/// Rejects unknown settings and invalid values.
 pub(crate) fn check_settings(settings: &[Setting]) -> Result<(), Exception> {
     let wrong = settings
         .iter()
         .find(|one| one.name != "containerInsights" || !INSIGHTS.contains(&one.value.as_str()));
     match wrong {
         Some(Setting { name, value }) => Err(Exception::invalid_parameter(format!(
-            "Invalid setting {name:?} with value {value:?}: the only one is containerInsights, with enhanced, enabled or disabled."
+            "Invalid setting {name:?} with value {value:?}: the only setting is containerInsights, and its value must be enhanced, enabled or disabled."
         ))),
         None => Ok(()),
     }
 }
 
-/// ECS: providers of one cluster.
+/// ECS's limit on the number of providers of one cluster.
 const ATTACHED_MAX: usize = 20;
 
 #[derive(Default, Deserialize)]
@@ -43,7 +43,7 @@ pub(crate) struct ClusterCapacityRequest {
 }
 
 impl ClusterCapacityRequest {
-    /// What a cluster is to run tasks on, checked.
+    /// Validates the cluster's capacity providers and default strategy.
     pub(crate) fn checked(&self, cx: &Context<'_>) -> Result<Capacity, Exception> {
         let mut providers = Vec::new();
         for text in &self.capacity_providers {

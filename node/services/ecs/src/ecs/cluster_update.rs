@@ -1,4 +1,4 @@
-//! UpdateCluster, UpdateClusterSettings: what is given changes, the rest stays.
+//! UpdateCluster and UpdateClusterSettings. Both change only the members that the request sets.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_list};
@@ -19,7 +19,7 @@ struct UpdateClusterRequest {
     service_connect_defaults: Option<Namespace>,
 }
 
-/// UpdateCluster.
+/// Handles UpdateCluster.
 pub fn update(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let asked: UpdateClusterRequest = input.clone().read()?;
     if let Some(namespace) = &asked.service_connect_defaults {
@@ -36,7 +36,7 @@ pub fn update(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     )
 }
 
-/// UpdateClusterSettings.
+/// Handles UpdateClusterSettings.
 pub fn update_settings(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: UpdateClusterRequest = input.clone().read()?;
     let settings = asked.settings.unwrap_or_default();

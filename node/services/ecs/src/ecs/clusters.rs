@@ -1,4 +1,4 @@
-//! Clusters: CreateCluster, DescribeClusters, ListClusters, DeleteCluster; and how other operations name theirs.
+//! CreateCluster, DescribeClusters, ListClusters and DeleteCluster.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -18,11 +18,12 @@ use super::render::cluster::{ClusterJson, Include};
 use super::render::{self, Failure};
 use super::{refusals, settings};
 
-/// ECS: clusters in one DescribeClusters.
+/// ECS's limit on the number of clusters in one DescribeClusters.
 const DESCRIBED_MAX: usize = 100;
-/// What is kept of a cluster beside its name and tags. ECS has no number for it; this is far above what its shapes can hold.
+/// The size limit of a cluster's stored document, which excludes its name and tags. ECS has no such limit, and valid input stays
+/// far below it.
 const DOCUMENT_MAX_BYTES: usize = 64 * 1024;
-/// Everything CreateCluster can give; all of it is shown in its answer.
+/// Includes every optional part, as the response of CreateCluster does.
 pub const ALL: Include = Include {
     attachments: false,
     configurations: true,
@@ -50,7 +51,7 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    /// As it is stored, with the namespace's ARN.
+    /// Resolves the namespace to its ARN, which is the stored form.
     pub(crate) fn resolve(&self, cx: &Context<'_>) -> Result<Option<serde_json::Value>, Exception> {
         if self.namespace.is_empty() {
             return Ok(None);
@@ -62,7 +63,7 @@ impl Namespace {
     }
 }
 
-/// Refuses a document that no cluster's shapes could fill.
+/// Rejects a document that exceeds the size limit.
 pub(crate) fn check_size(document: &Document) -> Result<(), Exception> {
     if document.text().len() > DOCUMENT_MAX_BYTES {
         return Err(Exception::invalid_parameter(
@@ -72,7 +73,7 @@ pub(crate) fn check_size(document: &Document) -> Result<(), Exception> {
     Ok(())
 }
 
-/// CreateCluster.
+/// Handles CreateCluster.
 pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let create: Create = input.clone().read()?;
     let name = match create.cluster_name.as_str() {
@@ -88,7 +89,7 @@ pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     check_settings(&create.settings)?;
     let namespace = create.service_connect_defaults.as_ref();
     let namespace = namespace.map_or(Ok(None), |one| one.resolve(cx))?;
-    // What has a place of its own, or another form.
+    // These members are stored outside the document, or in another form.
     for member in [
         "clusterName",
         "tags",
@@ -124,12 +125,12 @@ struct Answer<'a> {
     cluster: ClusterJson<'a>,
 }
 
-/// The answer of CreateCluster, UpdateCluster, UpdateClusterSettings and PutClusterCapacityProviders.
+/// Renders the response of CreateCluster, UpdateCluster, UpdateClusterSettings and PutClusterCapacityProviders.
 pub fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     answer(cx, outcome, ALL)
 }
 
-/// The answer of DeleteCluster.
+/// Renders the response of DeleteCluster.
 pub fn deleted(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     answer(cx, outcome, Include::default())
 }
@@ -151,7 +152,7 @@ struct Delete {
     cluster: String,
 }
 
-/// DeleteCluster.
+/// Handles DeleteCluster.
 pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let delete: Delete = input.read()?;
     let name = named(cx, Some(&delete.cluster))?;
@@ -172,7 +173,7 @@ struct Described<'a> {
     failures: Vec<Failure>,
 }
 
-/// DescribeClusters. With no names: the default cluster.
+/// Handles DescribeClusters. Without names, it describes the default cluster.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let mut describe: Describe = input.read()?;
     if describe.clusters.is_empty() {
@@ -220,7 +221,7 @@ struct Listed {
     next_token: Option<String>,
 }
 
-/// ListClusters: those that are ACTIVE.
+/// ListClusters: lists the ACTIVE clusters.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let active = cx

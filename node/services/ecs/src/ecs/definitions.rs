@@ -1,4 +1,4 @@
-//! Task definitions: Register, Describe, List, ListFamilies, Deregister; and how RunTask and StartTask find theirs.
+//! Registers, describes, lists and deregisters task definitions. Also resolves the definition that RunTask or StartTask names.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ fn reference(cx: &Context<'_>, text: &str) -> Result<DefinitionReference, Except
     reference.map_err(|error| refusals::reference(&error))
 }
 
-/// RegisterTaskDefinition.
+/// Handles RegisterTaskDefinition.
 pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let given = input
         .take("tags")
@@ -97,7 +97,8 @@ pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception>
     }))
 }
 
-/// Adds what ECS derives at registration. It is stored, so that definitions of earlier releases are described as they always were.
+/// Adds the members that ECS derives at registration. They are stored, so that the description of a definition from an earlier
+/// release does not change.
 fn fill_in(input: &mut Input, spec: &DefinitionSpec) {
     let required = input
         .object()
@@ -141,13 +142,13 @@ fn answer(cx: &Context<'_>, found: &TaskDefinition, tags: Option<&[Tag]>) -> Byt
     })
 }
 
-/// The answer of RegisterTaskDefinition.
+/// Renders the response of RegisterTaskDefinition.
 pub fn registered(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let found = changed(cx, outcome)?;
     Ok(answer(cx, found, Some(&found.tags)))
 }
 
-/// The answer of DeregisterTaskDefinition.
+/// Renders the response of DeregisterTaskDefinition.
 pub fn deregistered(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     Ok(answer(cx, changed(cx, outcome)?, None))
 }
@@ -183,7 +184,7 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     ))
 }
 
-/// DeregisterTaskDefinition: of one revision, never of a family.
+/// Handles DeregisterTaskDefinition. The request must name a revision, and not only a family.
 pub fn deregister(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let named: Named = input.read()?;
     match reference(cx, &named.task_definition)? {
@@ -210,7 +211,7 @@ struct Listed {
     next_token: Option<String>,
 }
 
-/// ListTaskDefinitions: ACTIVE ones unless asked otherwise. ECS's `familyPrefix` is the whole family here.
+/// ListTaskDefinitions: lists ACTIVE revisions by default. As in ECS, `familyPrefix` must match the whole family name in this operation.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let filter: Filter = input.read()?;
@@ -252,12 +253,12 @@ struct Families<'a> {
     next_token: Option<String>,
 }
 
-/// ListTaskDefinitionFamilies: all, those with an ACTIVE revision, or those without.
+/// ListTaskDefinitionFamilies: lists families, optionally filtered by whether they have an ACTIVE revision.
 pub fn families(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let filter: Filter = input.read()?;
     let prefix = filter.family_prefix.unwrap_or_default();
-    // One of which all revisions were deleted is a number that goes on, and no family any more.
+    // A family whose revisions were all deleted keeps its revision counter, but is no longer listed.
     let exists = |family: &Family| cx.state.definitions_of(family).next().is_some();
     let has_status = |family: &Family, record: &FamilyRecord| match filter.status.as_deref() {
         Some("ACTIVE") => record.active_count > 0,

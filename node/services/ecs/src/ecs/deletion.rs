@@ -1,4 +1,4 @@
-//! DeleteTaskDefinitions: revisions that are INACTIVE go as soon as no task that is still shown and no service uses them.
+//! DeleteTaskDefinitions. An INACTIVE revision is removed as soon as no stored task and no service uses it.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -14,7 +14,7 @@ use super::render::definition::definition;
 use super::render::raw_object::RawObject;
 use super::render::{self, Failure};
 
-/// ECS: revisions in one call.
+/// ECS's limit on the number of revisions in one call.
 const DELETED_MAX: usize = 10;
 
 #[derive(Default, Deserialize)]
@@ -47,7 +47,7 @@ pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     Ok(Intent::ChangeSome { command, failures })
 }
 
-/// Which revision, or why not, in the words of `failures[]`.
+/// Resolves the revision to delete. The error becomes an entry of `failures`.
 fn deletable(cx: &Context<'_>, text: &str) -> Result<DefinitionId, (String, &'static str)> {
     let invalid = |detail| ("InvalidParameterException".to_owned(), detail);
     let reference = cx.arn_scope.parse_definition(text);
@@ -73,15 +73,15 @@ struct Answer<'a> {
     failures: &'a [Failure],
 }
 
-/// The answer of DeleteTaskDefinitions.
+/// Renders the response of DeleteTaskDefinitions.
 pub fn deleted(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Definitions(ids) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
     };
-    // One that had no user may be gone by now.
-    let there = ids.iter().filter_map(|id| cx.state.definition(id));
+    // An unused revision may already have been removed.
+    let remaining = ids.iter().filter_map(|id| cx.state.definition(id));
     Ok(render::body(&Answer {
-        task_definitions: there.map(|one| definition(cx.arn_scope, one)).collect(),
+        task_definitions: remaining.map(|one| definition(cx.arn_scope, one)).collect(),
         failures: &outcome.failures,
     }))
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{clusters, tasks};
 
-/// The path of the data channel, which the session's id follows. The listener puts the address that the client used before it.
+/// The path of the data channel. The session id is appended, and the listener prepends the address that the client called.
 pub const DATA_CHANNEL_PATH: &str = "/v1/data-channel/";
 /// The attribute of an agent that can open sessions.
 const CAPABILITY: &str = "ecs.capability.execute-command";
@@ -32,9 +32,9 @@ pub struct Grant {
     pub task_id: String,
     /// The container's name.
     pub container: String,
-    /// Empty for a forwarded port.
+    /// The command to run. Empty when forwarding a port.
     pub command: Vec<String>,
-    /// 0 for a command.
+    /// The port to forward. 0 when running a command.
     pub port: u16,
     /// To be shown to the user when the session starts; may be empty.
     pub notice: String,
@@ -42,7 +42,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// `None` for a token that is forged or has expired.
+    /// Decrypts a token. Returns `None` if the token is forged or has expired.
     #[must_use]
     pub fn open(keychain: &Keychain, token: &str, now: Millis) -> Option<Self> {
         keychain
@@ -119,7 +119,7 @@ pub fn forward_port(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> 
     ))
 }
 
-/// The container that a request means, if it does not have to name one: the only one, or the one that maps the port.
+/// The default container for a request that names none: the task's only container, or the container that maps the port.
 pub fn implied_container(task: &Task, port: u16) -> Option<&Container> {
     match &task.containers[..] {
         [only] => Some(only),
@@ -208,7 +208,7 @@ fn session(
     )
 }
 
-/// Says so if the cluster asks for what sessions do not have.
+/// A warning for the user if the cluster configures session logging or encryption, which Quorate does not apply.
 fn notice(cx: &Context<'_>, task: &Task) -> String {
     let document = cx
         .state

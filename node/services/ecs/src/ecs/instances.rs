@@ -1,4 +1,4 @@
-//! Container instances: List, Describe, UpdateState, Deregister. They come to be by their agents, over another door.
+//! Lists, describes, drains and deregisters container instances. Agents register instances through their own protocol.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -15,9 +15,9 @@ use super::render::instance::{Include, InstanceJson};
 use super::render::{self, Failure};
 use super::{clusters, placement};
 
-/// ECS: instances in one DescribeContainerInstances.
+/// ECS's limit on the number of instances in one DescribeContainerInstances.
 const DESCRIBED_MAX: usize = 100;
-/// ECS: instances in one UpdateContainerInstancesState.
+/// ECS's limit on the number of instances in one UpdateContainerInstancesState.
 const UPDATED_MAX: usize = 10;
 
 #[derive(Default, Deserialize)]
@@ -36,7 +36,7 @@ struct Listed {
     next_token: Option<String>,
 }
 
-/// ListContainerInstances: all but INACTIVE ones unless asked otherwise, by id.
+/// ListContainerInstances: lists instances in id order. INACTIVE instances are omitted by default.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let filter: Filter = input.read()?;
@@ -79,7 +79,7 @@ struct Described<'a> {
     failures: Vec<Failure>,
 }
 
-/// DescribeContainerInstances.
+/// Handles DescribeContainerInstances.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let describe: Describe = input.read()?;
     check_list(
@@ -109,7 +109,7 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     Ok(render::body(&described))
 }
 
-/// What is said of an instance that does not exist.
+/// The `failures` entry for an instance that does not exist.
 pub(crate) fn missing(cx: &Context<'_>, cluster: &Cluster, text: &str) -> Failure {
     Failure::missing_in(cx.arn_scope, &cluster.name, "container-instance", text)
 }
@@ -165,7 +165,7 @@ pub fn update_state(cx: &Context<'_>, input: Input) -> Result<Intent, Exception>
     Ok(Intent::ChangeSome { command, failures })
 }
 
-/// The answer of UpdateContainerInstancesState.
+/// Renders the response of UpdateContainerInstancesState.
 pub fn state_updated(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Instances(ids) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
@@ -186,7 +186,7 @@ struct Deregister {
     force: bool,
 }
 
-/// DeregisterContainerInstance.
+/// Handles DeregisterContainerInstance.
 pub fn deregister(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let deregister: Deregister = input.read()?;
     let cluster = clusters::existing(cx, deregister.cluster.as_deref())?;
@@ -204,7 +204,7 @@ struct Deregistered<'a> {
     container_instance: InstanceJson<'a>,
 }
 
-/// The answer of DeregisterContainerInstance.
+/// Renders the response of DeregisterContainerInstance.
 pub fn deregistered(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Instance { id, .. } = outcome.reply else {
         return Err(outcome.unexpected_reply());

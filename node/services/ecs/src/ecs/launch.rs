@@ -1,5 +1,6 @@
-//! RunTask and StartTask: a wish for tasks, checked whole before anything is placed. What the API has and this control plane cannot
-//! do yet is refused by name, never accepted and ignored; empty lists, which many clients send, ask for nothing.
+//! RunTask and StartTask. The whole request is validated before any task is placed.
+//!
+//! Unsupported members are rejected by name, never ignored. An empty list, which many clients send, counts as unset.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -15,24 +16,24 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::overrides::TaskOverrides;
-use super::placement::Wishes;
+use super::placement::PlacementRequest;
 use super::render::task::TaskJson;
 use super::render::{self, Failure};
 use super::strategy::{self, Item, LAUNCH_TYPE_DEFAULT, Launch};
 use super::tasks::TasksAnswer;
 use super::{clusters, definitions, instances, launch_volumes, network, refusals, unsupported};
 
-/// ECS: tasks of one RunTask.
+/// ECS's limit on the number of tasks of one RunTask.
 const COUNT_MAX: i64 = 10;
-/// ECS: instances of one StartTask.
+/// ECS's limit on the number of instances of one StartTask.
 const INSTANCES_MAX: usize = 10;
-/// ECS: characters of a client token.
+/// ECS's limit on the length of a client token.
 const TOKEN_MAX: usize = 64;
-/// ECS: characters of `startedBy` in RunTask.
+/// ECS's limit on the length of `startedBy` in RunTask.
 const STARTED_BY_MAX: usize = 128;
-/// ECS: characters of `startedBy` in StartTask.
+/// ECS's limit on the length of `startedBy` in StartTask.
 const STARTED_BY_MAX_OF_START: usize = 36;
-/// ECS: characters of a group.
+/// ECS's limit on the length of a group.
 const GROUP_MAX: usize = 255;
 
 /// The inputs of RunTask and StartTask; each has members that the other lacks.
@@ -56,7 +57,7 @@ struct LaunchRequest {
     platform_version: String,
     capacity_provider_strategy: Vec<Item>,
     #[serde(flatten)]
-    placement: Wishes,
+    placement: PlacementRequest,
     network_configuration: Option<Value>,
     volume_configurations: Option<Value>,
 }
@@ -89,7 +90,7 @@ pub fn run(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
         .state
         .instances_in(&host)
         .filter(|one| one.status != InstanceStatus::Inactive);
-    // A capacity provider may get its first instance yet.
+    // With a strategy, an empty cluster is not an error: the capacity provider may still add an instance.
     if launch.strategy.is_empty() && live.next().is_none() {
         return Err(Exception::no_container_instances());
     }
@@ -102,7 +103,7 @@ pub fn run(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     })
 }
 
-/// What can be said of a RunTask request without the state.
+/// Validates the parts of a RunTask request that do not depend on the state.
 pub fn check_alone(input: Input) -> Result<(), Exception> {
     let wanted: LaunchRequest = input.read()?;
     wanted.count().and_then(|_| wanted.check(STARTED_BY_MAX))
@@ -134,7 +135,7 @@ pub fn start(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     })
 }
 
-/// What this call was told to have failed when it was carried out before: the reply that is remembered of it says nothing of that.
+/// Recomputes `failures` for a retried request, because the stored reply does not include them.
 pub fn failures_again(cx: &Context<'_>, input: Input) -> Result<Vec<Failure>, Exception> {
     let wanted: LaunchRequest = input.read()?;
     let cluster = clusters::existing(cx, wanted.cluster.as_deref())?;
@@ -149,7 +150,7 @@ pub fn failures_again(cx: &Context<'_>, input: Input) -> Result<Vec<Failure>, Ex
     Ok(failures)
 }
 
-/// What the token did before, if it was used before with the same parameters.
+/// The earlier result, if the client token was already used with the same parameters.
 fn known(cx: &Context<'_>, token: &ClientToken) -> Result<Option<Intent>, Exception> {
     match cx.state.token(&token.cluster, &token.token) {
         None => Ok(None),
@@ -171,7 +172,8 @@ fn known(cx: &Context<'_>, token: &ClientToken) -> Result<Option<Intent>, Except
     }
 }
 
-/// The tasks that a token started. A token is remembered for longer than its tasks; those forgotten meanwhile are said to be missing.
+/// The tasks that a client token started. A token is retained longer than its tasks, so tasks that were removed since are
+/// reported as missing.
 fn found(cx: &Context<'_>, cluster: &ClusterName, tasks: &[TaskId]) -> Outcome {
     let (known, gone): (Vec<_>, Vec<_>) = tasks
         .iter()
@@ -196,7 +198,7 @@ impl LaunchRequest {
         Ok(usize::try_from(count).expect("between 1 and 10"))
     }
 
-    /// All that can be said without looking at the state.
+    /// Validates everything that does not depend on the state.
     fn check(&self, started_by_max: usize) -> Result<(), Exception> {
         check_length("startedBy", &self.started_by, started_by_max)?;
         if let Some(group) = &self.group {
@@ -238,7 +240,7 @@ impl LaunchRequest {
         }
     }
 
-    /// The instances that are named (StartTask), and what is said of those that do not exist.
+    /// Resolves the instances that StartTask names, with a failure for each instance that does not exist.
     fn chosen(
         &self,
         cx: &Context<'_>,
@@ -254,13 +256,13 @@ impl LaunchRequest {
         Ok((chosen, missing))
     }
 
-    /// The caller's token; an empty one is none.
+    /// The client token. An empty token counts as absent.
     fn given_token(&self) -> Option<&str> {
         let token = self.client_token.as_deref();
         token.filter(|token| !token.is_empty())
     }
 
-    /// The caller's token with a fingerprint of everything else. However the cluster was named, it is the same cluster.
+    /// The client token, with a fingerprint of the other parameters. The fingerprint does not depend on how the request names the cluster.
     fn token(
         &self,
         cluster: &ClusterName,
@@ -281,7 +283,7 @@ impl LaunchRequest {
         }))
     }
 
-    /// What the tasks are launched on, and may be.
+    /// Resolves and validates the launch type or capacity provider strategy.
     fn launch(
         &self,
         cx: &Context<'_>,
@@ -295,7 +297,7 @@ impl LaunchRequest {
         Ok(launch)
     }
 
-    /// The ask for one task anywhere.
+    /// Builds the placement request for one task on any instance.
     fn ask(
         self,
         cx: &Context<'_>,
@@ -339,7 +341,8 @@ impl LaunchRequest {
         })
     }
 
-    /// The caller's tags, the definition's if they are to be propagated and not overridden, and the managed one if it is wanted.
+    /// The task's tags: the caller's tags, the definition's tags if they are propagated and not overridden, and the ECS-managed
+    /// tag if it is enabled.
     fn all_tags(&self, cluster: &Cluster, definition: &TaskDefinition) -> Result<Tags, Exception> {
         let mut all = self.tags.clone();
         if self.propagate_tags.as_deref() == Some("TASK_DEFINITION") {
@@ -361,7 +364,7 @@ impl LaunchRequest {
     }
 }
 
-/// The answer of RunTask and StartTask.
+/// Renders the response of RunTask and StartTask.
 pub fn launched(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Tasks(ids) = &outcome.reply else {
         return Err(outcome.unexpected_reply());

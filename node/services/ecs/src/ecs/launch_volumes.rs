@@ -1,5 +1,5 @@
-//! `volumeConfigurations` of RunTask, StartTask and services. A volume with `configuredAtLaunch` is a Docker volume that lives as long as
-//! its task, so the settings that promise data before or after the task are refused.
+//! Validates `volumeConfigurations` for RunTask, StartTask and services. A volume with `configuredAtLaunch` is a Docker volume
+//! that lives as long as its task. Settings that need data to exist before or after the task are therefore rejected.
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::definition::features::is_set;
@@ -11,7 +11,7 @@ use super::refusals;
 /// The member of a request, and of a revision's document.
 pub(crate) const MEMBER: &str = "volumeConfigurations";
 
-/// Refuses a configuration that names no volume of `definition`, or asks for what such a volume cannot do.
+/// Rejects a configuration that names no volume of `definition`, or asks for what such a volume cannot do.
 pub(crate) fn check(definition: &TaskDefinition, given: Option<&Value>) -> Result<(), Exception> {
     for configuration in given.and_then(Value::as_array).into_iter().flatten() {
         if !names_volume(definition, configuration) {

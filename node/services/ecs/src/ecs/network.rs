@@ -1,5 +1,5 @@
-//! `networkConfiguration`: ECS wants it for tasks with a network of their own (`awsvpc`), and refuses it for others. Subnets and security
-//! groups need not exist, but those that do must be of one VPC.
+//! Validates `networkConfiguration`. ECS requires it for the network mode `awsvpc`, and rejects it for other modes. Subnets and
+//! security groups need not exist, but the existing ones must belong to one VPC.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_length;
@@ -9,10 +9,10 @@ use quorate_core::state::{State, TaskDefinition};
 use quorate_core::table::RowKey;
 use serde_json::Value;
 
-/// Where a revision's document has it.
+/// The member's name in a revision's document.
 pub(crate) const MEMBER: &str = "networkConfiguration";
 
-/// Refuses what does not go with the definition's network mode, in ECS's words. An empty configuration is none.
+/// Rejects a configuration that does not match the definition's network mode, with ECS's messages. An empty configuration counts as absent.
 pub(crate) fn check(
     state: &State,
     definition: &TaskDefinition,
@@ -39,7 +39,7 @@ pub(crate) fn check(
     Err(Exception::invalid_parameter(wrong))
 }
 
-/// ECS: how many of each a task's network may name.
+/// ECS's limits on a task's subnets and security groups.
 const LISTS: [(&str, usize); 2] = [("subnets", 16), ("securityGroups", 5)];
 
 fn check_lists(own: Option<&Value>) -> Result<(), Exception> {
@@ -54,7 +54,7 @@ fn check_lists(own: Option<&Value>) -> Result<(), Exception> {
     Ok(())
 }
 
-/// The ids are stored with every task.
+/// Limits the length of an id, because the ids are stored with every task.
 const ID_MAX_CHARS: usize = 255;
 
 fn check_ids(state: &State, request: &NetworkRequest) -> Result<(), Exception> {

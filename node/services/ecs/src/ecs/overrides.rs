@@ -1,4 +1,4 @@
-//! What RunTask and StartTask change of a definition for one launch (`TaskOverride`), checked against the definition.
+//! Validates the `overrides` of RunTask and StartTask against the task definition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +14,14 @@ use super::refusals;
 
 /// Members of the task's overrides that no agent can honour yet.
 const TASK_UNSUPPORTED: &[&str] = &["inferenceAcceleratorOverrides", "ephemeralStorage"];
-/// The same of one container's overrides.
+/// Members of a container's overrides that no agent can honour yet.
 const CONTAINER_UNSUPPORTED: &[&str] = &["resourceRequirements"];
 
 /// Overrides that fit their definition.
 pub(crate) struct TaskOverrides {
-    /// Verbatim.
+    /// The overrides exactly as the caller sent them.
     pub(crate) document: Document,
-    /// What is acted on.
+    /// The members that Quorate acts on.
     pub(crate) parsed: Overrides,
 }
 

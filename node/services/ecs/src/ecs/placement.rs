@@ -1,4 +1,4 @@
-//! Placement as callers ask for it: constraints, strategies, and expressions of the cluster query language.
+//! Parses the placement members of requests: constraints, strategies, and expressions of the cluster query language.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_at_most;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 /// `placementConstraints` and `placementStrategy` of a call.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Wishes {
+pub(crate) struct PlacementRequest {
     placement_constraints: Vec<WantedConstraint>,
     placement_strategy: Vec<WantedStrategy>,
 }
@@ -30,13 +30,14 @@ struct WantedStrategy {
     field: String,
 }
 
-impl Wishes {
-    /// What of it can be said without a definition: is it placement at all?
+impl PlacementRequest {
+    /// Validates the syntax, which needs no task definition.
     pub(crate) fn check(&self) -> Result<(), Exception> {
         self.rules(&DefinitionSpec::default()).map(drop)
     }
 
-    /// What a service keeps of it, checked: the scheduler makes rules of it for each definition that it deploys.
+    /// Validates the placement and returns the form that a service stores. The scheduler builds rules from it for each definition
+    /// that it deploys.
     pub(crate) fn of_service(
         &self,
     ) -> Result<(Vec<ServiceConstraint>, Vec<ServiceStrategy>), Exception> {
@@ -54,7 +55,7 @@ impl Wishes {
         Ok((constraints.collect(), strategies.collect()))
     }
 
-    /// The rules for tasks of a definition, whose constraints count among those that a task may have.
+    /// The placement rules for tasks of `definition`. The definition's own constraints count towards the limit.
     pub(crate) fn rules(&self, definition: &DefinitionSpec) -> Result<Rules, Exception> {
         let (constraints, strategies) = (&self.placement_constraints, &self.placement_strategy);
         let left = CONSTRAINTS_MAX.saturating_sub(definition.member_of.len());

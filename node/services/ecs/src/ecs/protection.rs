@@ -1,5 +1,4 @@
-//! Task protection: tasks that their services do not stop for scaling, deployments and draining. UpdateTaskProtection,
-//! GetTaskProtection.
+//! UpdateTaskProtection and GetTaskProtection. A service does not stop a protected task for scaling, deployments or draining.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -12,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use super::render::{self, Failure};
 use super::{clusters, tasks};
 
-/// ECS: tasks in one UpdateTaskProtection.
+/// ECS's limit on the number of tasks in one UpdateTaskProtection.
 const UPDATED_MAX: usize = 10;
-/// ECS: tasks in one GetTaskProtection.
+/// ECS's limit on the number of tasks in one GetTaskProtection.
 const DESCRIBED_MAX: usize = 100;
-/// ECS: minutes, unless the caller says otherwise.
+/// ECS's default duration of protection.
 const MINUTES: i64 = 120;
-/// ECS: two days.
+/// ECS's maximum duration of protection: two days.
 const MINUTES_MAX: i64 = 2880;
 
 #[derive(Default, Deserialize)]
@@ -30,7 +29,7 @@ struct Update {
     expires_in_minutes: Option<i64>,
 }
 
-/// UpdateTaskProtection: each call begins the time anew.
+/// Handles UpdateTaskProtection. Each call restarts the protection period.
 pub fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let update: Update = input.read()?;
     check_list("Tasks", &update.tasks, UPDATED_MAX)?;
@@ -89,7 +88,7 @@ pub fn protect_task(
     })
 }
 
-/// Those of the named tasks that live and belong to a service; why the others are not among them.
+/// Returns the named tasks that are live and belong to a service, and a failure for every other task.
 fn members<'a>(
     cx: &Context<'a>,
     cluster: &Cluster,
@@ -120,7 +119,7 @@ fn members<'a>(
     Ok((found, failures))
 }
 
-/// Those of `found` that may be protected; the others join the `failures`.
+/// Returns the tasks in `found` that may be protected, and adds the rest to `failures`.
 fn protectable<'a>(
     cx: &Context<'a>,
     found: Vec<&'a Task>,
@@ -141,8 +140,8 @@ fn protectable<'a>(
     allowed
 }
 
-/// Whether as many other tasks of its service are protected, or about to be, as the service wants (ECS): with one more it could
-/// neither be scaled in nor deployed.
+/// Whether the service's other protected tasks, including `allowed`, already reach its desired count. ECS then rejects
+/// protection, because the service could neither scale in nor deploy.
 fn is_blocked(state: &State, task: &Task, allowed: &[&Task]) -> bool {
     let key = task.service_key();
     let Some(service) = key.and_then(|key| state.service(&key)) else {
@@ -187,7 +186,7 @@ struct Protected {
     failures: Vec<Failure>,
 }
 
-/// The answer of UpdateTaskProtection.
+/// Renders the response of UpdateTaskProtection.
 pub fn updated(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Tasks(ids) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
@@ -206,7 +205,7 @@ struct Describe {
     tasks: Vec<String>,
 }
 
-/// GetTaskProtection; with no tasks named, all that are protected.
+/// Handles GetTaskProtection. If the request names no task, it returns all protected tasks.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let describe: Describe = input.read()?;
     let cluster = clusters::existing(cx, describe.cluster.as_deref())?;

@@ -1,4 +1,4 @@
-//! Every refusal of the state and of the planner as the exception that a caller sees: one table each.
+//! Converts the rejections of the state machine and of the placement planner into API errors.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::command::{Missed, TaskSetRejection};
@@ -12,7 +12,7 @@ pub(crate) use quorate_services_base::instances::instance_not_found;
 
 use super::render::Failure;
 
-/// A client token came back with other parameters; names the tasks that it started.
+/// The error for a client token that is reused with different parameters. It names the tasks that the token started.
 pub(crate) fn token_conflict(tasks: &[TaskId], state: &State, arn_scope: &ArnScope) -> Exception {
     let known = tasks
         .iter()
@@ -26,7 +26,7 @@ pub(crate) fn token_conflict(tasks: &[TaskId], state: &State, arn_scope: &ArnSco
     )
 }
 
-/// What the replicated state refused.
+/// Converts a rejection by the state machine into an API error.
 #[expect(clippy::too_many_lines, reason = "one arm for each rejection")]
 pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> Exception {
     match rejection {
@@ -112,7 +112,7 @@ pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> 
         Rejection::VolumeInUse { name, task } => Exception::new(
             Kind::ResourceInUse,
             format!(
-                "Task {task} mounts the volume {name}. Stop it first; if a service runs it, scale that to 0 or drain the instance."
+                "Task {task} mounts the volume {name}. Stop the task first. If a service runs the task, scale the service to 0 or drain the instance."
             ),
         ),
         Rejection::VolumeMayBeInUse { name, instance } => may_be_in_use(name, *instance),
@@ -133,7 +133,7 @@ pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> 
             quorate_services_identity::access_keys::refused(rejection)
         }
         Rejection::Node(rejection) => Exception::invalid_parameter(format!("{rejection}.")),
-        // Refusals of what agents and nodes propose; no operation proposes it.
+        // These rejections concern commands of agents and nodes, which no API operation proposes.
         Rejection::InstanceElsewhere { .. }
         | Rejection::QueueMoved(_)
         | Rejection::StaleSession(_)
@@ -143,7 +143,7 @@ pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> 
     }
 }
 
-/// What was refused of capacity providers.
+/// Converts a rejection that concerns capacity providers.
 fn capacity(rejection: &Rejection) -> Exception {
     match rejection {
         Rejection::ProviderExists(_) => Exception::client(
@@ -170,14 +170,14 @@ fn capacity(rejection: &Rejection) -> Exception {
     }
 }
 
-/// A capacity provider that does not exist, or was deleted.
+/// The error for a capacity provider that does not exist or was deleted.
 pub(crate) fn provider_not_found() -> Exception {
     Exception::invalid_parameter(
         "The specified capacity provider was not found. Specify a valid capacity provider and try again.",
     )
 }
 
-/// Tasks are to run on a capacity provider that the cluster has not.
+/// The error for a capacity provider that is not attached to the cluster.
 pub(crate) fn provider_not_attached() -> Exception {
     Exception::invalid_parameter(
         "The specified capacity provider strategy cannot contain a capacity provider that is not associated with the cluster. \
@@ -185,12 +185,12 @@ pub(crate) fn provider_not_attached() -> Exception {
     )
 }
 
-/// A strategy that ECS would not take.
+/// The error for an invalid capacity provider strategy.
 pub(crate) fn strategy(error: &StrategyError) -> Exception {
     Exception::invalid_parameter(error.to_string())
 }
 
-/// What was refused because of task sets. ECS's texts where they are known.
+/// Converts a rejection that concerns task sets. Uses ECS's messages where they are known.
 pub(crate) fn task_set(rejection: &TaskSetRejection) -> Exception {
     match rejection {
         TaskSetRejection::NotExternal(_) => Exception::invalid_parameter(
@@ -225,7 +225,7 @@ pub(crate) fn task_set(rejection: &TaskSetRejection) -> Exception {
     }
 }
 
-/// Why an instance took no (more) tasks: ECS's code, and what is behind it where the code does not say.
+/// The `failures` entry for an instance that cannot take a task: ECS's reason code, with details where the code is not enough.
 pub(crate) fn failure(refused: &Refused, cluster: &ClusterName, arn_scope: &ArnScope) -> Failure {
     Failure {
         arn: arn_scope.instance(cluster, refused.instance),
@@ -234,7 +234,7 @@ pub(crate) fn failure(refused: &Refused, cluster: &ClusterName, arn_scope: &ArnS
     }
 }
 
-/// The same of all of them, by id. What is remembered is said by this as well, so that who asks again hears the same.
+/// The `failures` entries for all instances, by id. Stored replies are rendered here too, so a retry gets the same response.
 pub fn missed(missed: &[Missed], cluster: &ClusterName, arn_scope: &ArnScope) -> Vec<Failure> {
     let each = missed
         .iter()
@@ -249,22 +249,22 @@ pub fn missed(missed: &[Missed], cluster: &ClusterName, arn_scope: &ArnScope) ->
     each.into_iter().map(failure).collect()
 }
 
-/// A revision that was deregistered is to be used.
+/// The error for using a deregistered revision.
 pub(crate) fn definition_inactive() -> Exception {
     Exception::client("TaskDefinition is inactive")
 }
 
-/// A definition that ECS would not register.
+/// The error for an invalid task definition.
 pub fn definition(error: &DefinitionError) -> Exception {
     Exception::client(error.to_string())
 }
 
-/// Tags that ECS would not take.
+/// The error for invalid tags.
 pub(crate) fn tags(error: &TagError) -> Exception {
     Exception::invalid_parameter(error.to_string())
 }
 
-/// Something that the API has and that cannot work here yet: said clearly rather than accepted and ignored.
+/// The error for an API feature that Quorate does not support. Such features are rejected, never ignored.
 pub(crate) fn unsupported(what: &str) -> Exception {
     Exception::new(
         Kind::UnsupportedFeature,
@@ -272,7 +272,7 @@ pub(crate) fn unsupported(what: &str) -> Exception {
     )
 }
 
-/// The machine's own agent is connected, and speaks for it.
+/// The error for a report about an instance whose own agent is connected.
 pub(crate) fn has_agent() -> Exception {
     Exception::client("The container instance's own agent is connected and reports for it.")
 }
@@ -282,8 +282,8 @@ pub fn may_be_in_use(name: &str, holder: InstanceId) -> Exception {
         Kind::ResourceInUse,
         format!(
             "A task may still be writing to the volume {name} on container instance {holder}, whose agent has not confirmed that it stopped. \
-             Wait for the agent, or switch the machine off and use --force. With --force and a machine that still runs, two copies take writes \
-             until its agent is back, and they are never merged. If the machine has joined again as a new instance, use --force to choose that instance's copy."
+             Wait for the agent, or switch the machine off and use --force. If you use --force while the machine still runs, two copies receive writes \
+             until its agent is back, and the copies are never merged. If the machine has joined again as a new instance, use --force to choose that instance's copy."
         ),
     )
 }

@@ -1,5 +1,5 @@
-//! What is deployed of services: ListServiceDeployments, DescribeServiceDeployments, DescribeServiceRevisions, StopServiceDeployment,
-//! ContinueServiceDeployment.
+//! Service deployments and revisions: ListServiceDeployments, DescribeServiceDeployments, DescribeServiceRevisions,
+//! StopServiceDeployment and ContinueServiceDeployment.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,9 +18,9 @@ use serde_json::Value;
 use super::render::{self, Failure, rollout};
 use super::{clusters, services};
 
-/// ECS: ARNs in one DescribeServiceDeployments or DescribeServiceRevisions.
+/// ECS's limit on the number of ARNs in one DescribeServiceDeployments or DescribeServiceRevisions.
 const DESCRIBED_MAX: usize = 20;
-/// ECS: service deployments on a page, unless the caller says otherwise.
+/// ECS's default page size for service deployments.
 const PAGE: usize = 20;
 
 #[derive(Default, Deserialize)]
@@ -39,17 +39,17 @@ struct Span {
     before: Option<f64>,
 }
 
-/// Where a service deployment stands in a list.
+/// The sort key and pagination cursor of a service deployment.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Place(Millis, DeploymentId);
+struct Cursor(Millis, DeploymentId);
 
-impl fmt::Display for Place {
+impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.0.0, self.1.0)
     }
 }
 
-impl FromStr for Place {
+impl FromStr for Cursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -82,7 +82,7 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     };
     let all = cx.state.deployments_of(&service.key).filter(wanted);
     let page = paging.page_of(PAGE, Order::Descending, all, |one| {
-        Place(one.created_at, one.id)
+        Cursor(one.created_at, one.id)
     })?;
     Ok(render::body(&Listed {
         service_deployments: page
@@ -108,7 +108,7 @@ struct Described {
     failures: Vec<Failure>,
 }
 
-/// DescribeServiceDeployments.
+/// Handles DescribeServiceDeployments.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let arns = input.read::<Describe>()?.service_deployment_arns;
     check_list("Service deployment ARNs", &arns, DESCRIBED_MAX)?;
@@ -121,7 +121,7 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
             Some(one) => {
                 described
                     .service_deployments
-                    .push(rollout::whole(cx.state, cx.arn_scope, one));
+                    .push(rollout::detailed(cx.state, cx.arn_scope, one));
             }
             None => described.failures.push(Failure::missing(arn)),
         }
@@ -142,7 +142,7 @@ struct Revisions {
     failures: Vec<Failure>,
 }
 
-/// DescribeServiceRevisions.
+/// Handles DescribeServiceRevisions.
 pub fn revisions(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let arns = input.read::<Describe>()?.service_revision_arns;
     check_list("Service revision ARNs", &arns, DESCRIBED_MAX)?;
@@ -175,7 +175,7 @@ struct Stop {
     stop_type: Option<String>,
 }
 
-/// StopServiceDeployment: rolled back unless it is to end where it stands.
+/// StopServiceDeployment: rolls the deployment back, unless the request asks to abort it in place.
 pub fn stop(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let stop: Stop = input.read()?;
     let found = find(cx, &stop.service_deployment_arn).ok_or_else(not_found)?;
@@ -187,20 +187,20 @@ pub fn stop(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct GoOn {
+struct ContinueRequest {
     service_deployment_arn: String,
     hook_id: String,
     action: Option<String>,
 }
 
-/// ContinueServiceDeployment: how a deployment that waits at a PAUSE hook goes on.
+/// ContinueServiceDeployment: continues or rolls back a deployment that waits at a PAUSE hook.
 pub fn go_on(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let go_on: GoOn = input.read()?;
-    let found = find(cx, &go_on.service_deployment_arn).ok_or_else(not_found)?;
+    let request: ContinueRequest = input.read()?;
+    let found = find(cx, &request.service_deployment_arn).ok_or_else(not_found)?;
     Ok(Intent::Change(Command::ContinueDeployment {
         deployment: found.id,
-        hook: go_on.hook_id,
-        is_rollback: go_on.action.as_deref() == Some("ROLLBACK"),
+        hook: request.hook_id,
+        is_rollback: request.action.as_deref() == Some("ROLLBACK"),
     }))
 }
 
@@ -217,7 +217,7 @@ struct Stopped {
     service_deployment_arn: String,
 }
 
-/// The answer of StopServiceDeployment and ContinueServiceDeployment.
+/// Renders the response of StopServiceDeployment and ContinueServiceDeployment.
 pub fn stopped(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Deployment(id) = outcome.reply else {
         return Err(outcome.unexpected_reply());

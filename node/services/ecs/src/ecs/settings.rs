@@ -1,7 +1,7 @@
 //! PutAccountSetting, PutAccountSettingDefault, DeleteAccountSetting, ListAccountSettings.
 //!
-//! Of ECS's settings one changes what Quorate does: containerInsights, which new clusters begin with. The others have no meaning
-//! here; they are stored and returned, so that Terraform can manage them.
+//! Only `containerInsights` has an effect: it is the default for new clusters. The other settings are only stored and returned,
+//! so that Terraform can manage them.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use super::render;
 
-/// ECS: settings on a page.
+/// ECS's limit on the number of settings on a page.
 const PAGE: usize = 10;
-/// What clusters begin with if their author says nothing.
+/// The setting that new clusters inherit by default.
 pub(crate) const CONTAINER_INSIGHTS: &str = "containerInsights";
 
-/// A setting: the value that holds if nobody set one, and the others that ECS has.
+/// An account setting, with its default value and its other allowed values.
 struct Setting {
     name: &'static str,
     otherwise: &'static str,
@@ -65,19 +65,19 @@ struct SettingRequest {
     effective_settings: bool,
 }
 
-/// PutAccountSetting: of the caller, or of the principal that is named; the root user's is the account's default.
+/// PutAccountSetting: sets a value for the caller or for the named principal. The root user's value is the account's default.
 pub fn put(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: SettingRequest = input.read()?;
     let principal = principal(cx, asked.principal_arn.as_deref())?;
     change(&asked, principal)
 }
 
-/// PutAccountSettingDefault.
+/// Handles PutAccountSettingDefault.
 pub fn put_default(_: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     change(&input.read()?, None)
 }
 
-/// DeleteAccountSetting: what holds afterwards is the account's default, or ECS's.
+/// Handles DeleteAccountSetting. The setting falls back to the account's default, and then to ECS's default.
 pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: SettingRequest = input.read()?;
     let setting = known(asked.name.as_deref())?;
@@ -93,7 +93,7 @@ fn change(asked: &SettingRequest, principal: Option<String>) -> Result<Intent, E
     let setting = known(asked.name.as_deref())?;
     let value = asked.value.as_deref().unwrap_or_default();
     if setting.name.ends_with("LongArnFormat") && value == "disabled" {
-        // ECS's words, by which Terraform knows that there is nothing to put back.
+        // Terraform matches on this ECS message to learn that there is nothing to reset.
         return Err(Exception::invalid_parameter(
             "You can no longer disable Long Arn settings",
         ));
@@ -135,7 +135,8 @@ fn principal(cx: &Context<'_>, named: Option<&str>) -> Result<Option<String>, Ex
     }
 }
 
-/// Who calls, as settings know it: a session is the role it was assumed for, without the path, which no session says.
+/// The ARN under which the caller's settings are stored. For a session, it is the role's ARN without the path, which a session
+/// does not carry.
 fn caller(cx: &Context<'_>) -> String {
     let (arn, account) = (&cx.caller.arn, &cx.arn_scope.account);
     let session = arn.strip_prefix(&format!("arn:aws:sts::{account}:assumed-role/"));
@@ -161,7 +162,7 @@ fn shown(cx: &Context<'_>, name: &str, value: String, principal: Option<&str>) -
         name: found.map_or("", |one| one.name),
         value,
         principal_arn: principal.map_or_else(root, str::to_owned),
-        // What GuardDuty does is switched in GuardDuty.
+        // GuardDuty manages this setting.
         r#type: match name {
             "guardDutyActivate" => "aws_managed",
             _ => "user",
@@ -174,7 +175,7 @@ struct Answer {
     setting: SettingJson,
 }
 
-/// The answer of PutAccountSetting, PutAccountSettingDefault and DeleteAccountSetting.
+/// Renders the response of PutAccountSetting, PutAccountSettingDefault and DeleteAccountSetting.
 pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Setting {
         principal,
@@ -198,7 +199,7 @@ fn effective(cx: &Context<'_>, principal: Option<&str>, setting: &Setting) -> St
     value.unwrap_or(setting.otherwise).to_owned()
 }
 
-/// What clusters of the caller begin with.
+/// The `containerInsights` value for the caller's new clusters.
 pub(crate) fn container_insights(cx: &Context<'_>) -> Result<Option<String>, Exception> {
     let setting = known(Some(CONTAINER_INSIGHTS))?;
     let value = effective(cx, Some(&caller(cx)), setting);
@@ -213,7 +214,7 @@ struct Listed {
     next_token: Option<String>,
 }
 
-/// ListAccountSettings: those that were set, or with `effectiveSettings` all, with the values that hold.
+/// ListAccountSettings: lists the settings that were set. With `effectiveSettings`, it lists all settings with their effective values.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let asked: SettingRequest = input.read()?;

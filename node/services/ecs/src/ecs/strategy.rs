@@ -1,4 +1,4 @@
-//! Capacity provider strategies and launch types as callers ask for them: what tasks are launched on, checked against the cluster.
+//! Parses a request's launch type or capacity provider strategy, and validates it against the cluster.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::unreadable;
@@ -12,10 +12,10 @@ use serde_json::{Map, Value};
 
 use super::{refusals, render};
 
-/// What our instances are, in ECS's words.
+/// ECS's launch type for self-managed machines, which all of Quorate's instances are.
 pub(crate) const LAUNCH_TYPE_DEFAULT: &str = "EXTERNAL";
 
-/// The members that say what tasks are launched on.
+/// The request members that select the capacity for tasks.
 const LAUNCH_TYPE: &str = "launchType";
 const STRATEGY: &str = "capacityProviderStrategy";
 
@@ -28,17 +28,17 @@ pub(crate) struct Item {
     weight: Option<u64>,
 }
 
-/// What tasks are launched on.
+/// The capacity that tasks run on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Launch {
     /// EC2, EXTERNAL or FARGATE.
     pub(crate) launch_type: String,
-    /// Among whom they are shared out; empty where they go by launch type.
+    /// The providers that the tasks are distributed over. Empty if only the launch type applies.
     pub(crate) strategy: Vec<StrategyItem>,
 }
 
 impl Launch {
-    /// Where tasks go by launch type FARGATE, they go to its instances; a strategy says so provider by provider.
+    /// Restricts the launch type FARGATE to Fargate's instances. With a strategy, each provider has its own restriction.
     pub(crate) fn rules(&self, rules: Rules) -> Rules {
         if self.launch_type == ProviderName::FARGATE && self.strategy.is_empty() {
             rules.within(Pool::fargate())
@@ -48,7 +48,7 @@ impl Launch {
     }
 }
 
-/// A strategy in itself, whatever the cluster has. A weight that is not given is 0, and shown as that: Terraform sends and expects it so.
+/// Parses a strategy without checking it against a cluster. A missing weight is stored and returned as 0, as Terraform expects.
 pub(crate) fn read(cx: &Context<'_>, items: &[Item]) -> Result<Vec<StrategyItem>, Exception> {
     let read = |item: &Item| {
         Ok(StrategyItem {
@@ -62,14 +62,14 @@ pub(crate) fn read(cx: &Context<'_>, items: &[Item]) -> Result<Vec<StrategyItem>
     Ok(strategy)
 }
 
-/// One by which tasks are launched.
-fn read_weighed(cx: &Context<'_>, items: &[Item]) -> Result<Vec<StrategyItem>, Exception> {
+/// Parses a strategy that will launch tasks, and so needs a weight above zero.
+fn read_weighted(cx: &Context<'_>, items: &[Item]) -> Result<Vec<StrategyItem>, Exception> {
     let strategy = read(cx, items)?;
     check_weights(&strategy).map_err(|error| refusals::strategy(&error))?;
     Ok(strategy)
 }
 
-/// ECS's words for a cluster whose default strategy launches nothing.
+/// ECS's error for a cluster whose default strategy has only zero weights.
 fn no_default_weight() -> Exception {
     Exception::invalid_parameter(
         "There are no capacity providers with a weight value greater than zero defined in the default capacity provider strategy. At least \
@@ -85,7 +85,7 @@ pub(crate) fn provider(cx: &Context<'_>, text: &str) -> Result<ProviderName, Exc
         .ok_or_else(refusals::provider_not_found)
 }
 
-/// What a call launches its tasks on: a launch type or a strategy, else the cluster's default strategy, else any instance.
+/// Resolves the capacity for a call: its launch type or strategy, else the cluster's default strategy, else any instance.
 pub(crate) fn launch(
     cx: &Context<'_>,
     cluster: &Cluster,
@@ -100,7 +100,7 @@ pub(crate) fn launch(
     if let Some(launch_type) = launch_type {
         return Ok(by_type(launch_type));
     }
-    let mut strategy = read_weighed(cx, items)?;
+    let mut strategy = read_weighted(cx, items)?;
     if strategy.is_empty() {
         strategy.clone_from(&cluster.capacity.strategy);
         check_weights(&strategy).map_err(|_| no_default_weight())?;
@@ -121,7 +121,7 @@ pub(crate) fn launch(
     })
 }
 
-/// What the members of a service's revision ask for. What came of it takes their place.
+/// Resolves the capacity of a service's revision, and writes the result back into its members.
 pub(crate) fn of_revision(
     cx: &Context<'_>,
     cluster: &Cluster,
@@ -139,33 +139,35 @@ pub(crate) fn of_revision(
     Ok(launch)
 }
 
-/// What an update says of it.
+/// How an UpdateService request changes the strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RecentEvent {
-    /// Nothing.
+pub(crate) enum StrategyChange {
+    /// The strategy is unchanged.
     Nothing,
-    /// An empty list: no strategy any more, but a launch type.
+    /// An empty list replaces the strategy with a launch type.
     None,
-    /// Another one.
+    /// The request sets a new strategy.
     Strategy,
 }
 
-/// What an update says of it; a new strategy stays in what is given, as it would be kept.
+/// Determines how an update changes the strategy. A new strategy stays in the request's members, in its stored form.
 pub(crate) fn of_update(
     cx: &Context<'_>,
     given: &mut Map<String, Value>,
-) -> Result<RecentEvent, Exception> {
-    let said = given.remove(STRATEGY).filter(|said| !said.is_null());
-    let is_said = said.is_some();
-    let strategy = read_weighed(cx, &items(said)?)?;
+) -> Result<StrategyChange, Exception> {
+    let requested = given
+        .remove(STRATEGY)
+        .filter(|requested| !requested.is_null());
+    let is_requested = requested.is_some();
+    let strategy = read_weighted(cx, &items(requested)?)?;
     if !strategy.is_empty() {
         given.insert(STRATEGY.into(), render::strategy(&strategy));
-        return Ok(RecentEvent::Strategy);
+        return Ok(StrategyChange::Strategy);
     }
-    Ok(if is_said {
-        RecentEvent::None
+    Ok(if is_requested {
+        StrategyChange::None
     } else {
-        RecentEvent::Nothing
+        StrategyChange::Nothing
     })
 }
 
@@ -175,7 +177,7 @@ fn items(value: Option<Value>) -> Result<Vec<Item>, Exception> {
     Ok(items.unwrap_or_default())
 }
 
-/// ECS: one task an instance is no matter of shares, and FARGATE has no instances of its own.
+/// As in ECS, a daemon service cannot use a strategy, because it runs one task per instance, or FARGATE, which has no instances of its own.
 pub(crate) fn refuse_daemon(launch: &Launch) -> Result<(), Exception> {
     let what = if !launch.strategy.is_empty() {
         "a capacity provider strategy"
@@ -189,7 +191,7 @@ pub(crate) fn refuse_daemon(launch: &Launch) -> Result<(), Exception> {
     )))
 }
 
-/// ECS: one of the two.
+/// As in ECS, rejects a request that has both a launch type and a strategy.
 pub(crate) fn check_either(launch_type: Option<&str>, items: &[Item]) -> Result<(), Exception> {
     if launch_type.is_some() && !items.is_empty() {
         return Err(Exception::invalid_parameter(
@@ -199,15 +201,16 @@ pub(crate) fn check_either(launch_type: Option<&str>, items: &[Item]) -> Result<
     Ok(())
 }
 
-/// What is said of `platformVersion`s that are not taken.
+/// How error messages name an unsupported `platformVersion`.
 pub(crate) const OTHER_PLATFORM: &str = "platformVersion other than LATEST and 1.4.0";
 
-/// Whether it is ECS's newest for FARGATE, by number or as such. It changes nothing here, so it may be said of any launch type.
+/// Whether `version` is LATEST or the number of Fargate's newest platform. It has no effect here, so it is accepted with any launch type.
 pub(crate) fn is_known_platform(version: &str) -> bool {
     matches!(version, "" | "LATEST" | "1.4.0")
 }
 
-/// ECS: a definition that says what it is compatible with runs on nothing else. Where a caller leaves the launch type to us, it is ours.
+/// As in ECS, a definition with `requiresCompatibilities` runs only on those launch types. The check does not apply if the caller
+/// left the launch type to Quorate.
 pub(crate) fn check_compatible(
     definition: &TaskDefinition,
     launch: &Launch,

@@ -1,4 +1,4 @@
-//! TagResource, UntagResource, ListTagsForResource: of everything that has an ARN and tags.
+//! TagResource, UntagResource and ListTagsForResource, for every taggable ECS resource.
 
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
@@ -23,33 +23,33 @@ struct TagRequest {
     tag_keys: Vec<String>,
 }
 
-/// TagResource: a key that is there gets the new value, the others stay.
+/// TagResource: adds tags, and overwrites the values of existing keys.
 pub fn tag(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let asked: TagRequest = input.read()?;
-    let resource = changeable(cx, &asked.resource_arn)?;
-    check_list("Tags", &asked.tags, tags::TAGS_MAX)?;
-    tags::check(&asked.tags).map_err(|error| refusals::tags(&error))?;
+    let request: TagRequest = input.read()?;
+    let resource = changeable(cx, &request.resource_arn)?;
+    check_list("Tags", &request.tags, tags::TAGS_MAX)?;
+    tags::check(&request.tags).map_err(|error| refusals::tags(&error))?;
     Ok(Intent::Change(Command::Tag {
         resource,
-        tags: asked.tags,
+        tags: request.tags,
     }))
 }
 
-/// UntagResource: a key that is not there is no error.
+/// UntagResource: removes tags, and ignores unknown keys.
 pub fn untag(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let asked: TagRequest = input.read()?;
-    let resource = changeable(cx, &asked.resource_arn)?;
-    check_at_most("Tag keys", &asked.tag_keys, tags::TAGS_MAX)?;
-    if let Some(key) = asked.tag_keys.iter().find(|key| is_reserved(key)) {
+    let request: TagRequest = input.read()?;
+    let resource = changeable(cx, &request.resource_arn)?;
+    check_at_most("Tag keys", &request.tag_keys, tags::TAGS_MAX)?;
+    if let Some(key) = request.tag_keys.iter().find(|key| is_reserved(key)) {
         return Err(refusals::tags(&TagError::Key(key.clone())));
     }
     Ok(Intent::Change(Command::Untag {
         resource,
-        keys: asked.tag_keys,
+        keys: request.tag_keys,
     }))
 }
 
-/// The answer of TagResource and UntagResource: an empty object.
+/// Renders the response of TagResource and UntagResource: an empty object.
 pub fn changed(_: &Context<'_>, _: &Outcome) -> Result<Bytes, Exception> {
     Ok(Bytes::from_static(b"{}"))
 }
@@ -59,10 +59,10 @@ struct Listed<'a> {
     tags: &'a [Tag],
 }
 
-/// ListTagsForResource: also of what has ended, as long as it is described.
+/// Handles ListTagsForResource. It also works for a stopped or inactive resource that can still be described.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let asked: TagRequest = input.read()?;
-    let resource = named(cx, &asked.resource_arn)?;
+    let request: TagRequest = input.read()?;
+    let resource = named(cx, &request.resource_arn)?;
     let tags = cx.state.tags_of(&resource);
     let tags = tags.ok_or_else(|| match resource {
         Tagged::Cluster(_) => Exception::cluster_not_found(),
@@ -75,7 +75,7 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
 const NOT_FOUND: &str =
     "The specified resource was not found. Specify a valid resource ARN and try again.";
 
-/// A resource that does not exist, where tags are changed.
+/// The error for changing the tags of a resource that does not exist.
 pub(crate) fn not_found(resource: &Tagged) -> Exception {
     match resource {
         Tagged::Cluster(_) => Exception::cluster_not_found(),
@@ -122,7 +122,7 @@ fn changeable(cx: &Context<'_>, arn: &str) -> Result<Tagged, Exception> {
     }
 }
 
-/// What an ARN names, whether it exists or not. A name alone could be of anything.
+/// Parses a resource's ARN, without checking that the resource exists. A bare name is rejected, because its type would be ambiguous.
 pub fn named(cx: &Context<'_>, arn: &str) -> Result<Tagged, Exception> {
     let arn_scope = cx.arn_scope;
     let wrong = || {
@@ -151,12 +151,14 @@ pub fn named(cx: &Context<'_>, arn: &str) -> Result<Tagged, Exception> {
             })
         }),
         "task-set" => {
-            // Only where it is no ARN does it matter of which service.
-            let nobody = ServiceKey {
+            // A placeholder: the parser uses the service only for a bare id, and this is an ARN.
+            let placeholder = ServiceKey {
                 cluster: ClusterName::default_cluster(),
                 name: "none".parse().map_err(|_| wrong())?,
             };
-            arn_scope.parse_task_set(arn, &nobody).map(Tagged::TaskSet)
+            arn_scope
+                .parse_task_set(arn, &placeholder)
+                .map(Tagged::TaskSet)
         }
         "capacity-provider" => arn_scope.parse_provider(arn).map(Tagged::Provider),
         _ => return Err(wrong()),

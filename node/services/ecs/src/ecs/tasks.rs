@@ -1,4 +1,4 @@
-//! Tasks that exist: DescribeTasks, ListTasks, StopTask. How they come to be is in `launch`.
+//! DescribeTasks, ListTasks and StopTask. The operations that start tasks are in `launch`.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -14,11 +14,11 @@ use super::render::task::TaskJson;
 use super::render::{self, Failure};
 use super::{clusters, instances, services};
 
-/// ECS: tasks in one DescribeTasks.
+/// ECS's limit on the number of tasks in one DescribeTasks.
 pub const DESCRIBED_MAX: usize = 100;
-/// ECS: characters of a reason.
+/// ECS's limit on the length of a reason.
 const REASON_MAX: usize = 1024;
-/// stoppedReason where the caller gave none; clients know the text.
+/// The default `stoppedReason`. Clients match on this text.
 const REASON_DEFAULT: &str = "Task stopped by user";
 
 #[derive(Default, Deserialize)]
@@ -35,7 +35,7 @@ pub(crate) struct TasksAnswer<'a> {
     pub(crate) failures: Vec<Failure>,
 }
 
-/// DescribeTasks.
+/// Handles DescribeTasks.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let describe: Describe = input.read()?;
     check_list("Tasks", &describe.tasks, DESCRIBED_MAX)?;
@@ -62,7 +62,8 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     Ok(render::body(&answer))
 }
 
-/// The id of a task of `cluster`, placed or waiting, by id or ARN. An ARN of another cluster is a mistake, a text that is neither names nothing.
+/// Finds a placed or waiting task of `cluster` by id or ARN. An ARN of another cluster is an error. Text that is neither an id
+/// nor an ARN gives `None`.
 pub fn find(cx: &Context<'_>, cluster: &Cluster, text: &str) -> Result<Option<TaskId>, Exception> {
     let Ok(named) = cx.arn_scope.parse_task(text) else {
         return Ok(None);
@@ -80,7 +81,7 @@ struct Stop {
     reason: Option<String>,
 }
 
-/// StopTask: in any status, as often as one likes.
+/// Handles StopTask, which is idempotent and works in any status.
 pub fn stop(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let stop: Stop = input.read()?;
     let reason = stop.reason.filter(|reason| !reason.is_empty());
@@ -100,7 +101,7 @@ struct Stopped<'a> {
     task: TaskJson<'a>,
 }
 
-/// The answer of StopTask.
+/// Renders the response of StopTask.
 pub fn stopped(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Tasks(ids) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
@@ -108,7 +109,7 @@ pub fn stopped(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> 
     let shown = ids
         .first()
         .and_then(|id| TaskJson::find(cx.state, cx.arn_scope, *id, true));
-    // Between two tries of one call the task may have been forgotten.
+    // The task may have been removed between two attempts of the same call.
     let task = shown.ok_or_else(Exception::task_not_found)?;
     Ok(render::body(&Stopped { task }))
 }
@@ -127,7 +128,7 @@ struct Filter {
 }
 
 impl Filter {
-    /// ECS: `startedBy` is the only filter where it is one at all. Clients join it with a desired status, and ECS lets them.
+    /// As in ECS, `startedBy` cannot be combined with other filters. The exception is the desired status, which clients send with it.
     fn check(&self) -> Result<(), Exception> {
         let others = [
             &self.container_instance,
@@ -144,7 +145,7 @@ impl Filter {
         Ok(())
     }
 
-    /// PENDING is a legal wish and never a desired status, hence no task has it.
+    /// Whether the task matches the filters. PENDING is a valid filter, but no task ever has it as its desired status.
     fn wants(&self, task: &Row<'_>) -> bool {
         let desired = self
             .desired_status
@@ -157,7 +158,7 @@ impl Filter {
             && is(&self.family, task.definition.family.as_str())
             && is(&self.started_by, task.started_by)
             && is(&self.launch_type, task.launch_type)
-            // There are no daemons yet, so that no task is one's.
+            // ECS's daemon resources are not supported, so no task belongs to one.
             && self.daemon_name.is_none()
     }
 
@@ -171,7 +172,7 @@ impl Filter {
     }
 }
 
-/// What filters and pages look at.
+/// The fields of a task that filtering and pagination use.
 pub struct Row<'a> {
     pub id: TaskId,
     pub created_at: Millis,
@@ -255,7 +256,7 @@ struct Listed<'a> {
     next_token: Option<String>,
 }
 
-/// The ARN of a task on a page: all are the same but for the id.
+/// Serializes a task's ARN. The ARNs on a page differ only in the id, so they share a prefix.
 struct Arn<'a> {
     start: &'a str,
     id: TaskId,

@@ -73,18 +73,18 @@ pub(crate) fn check_sticky_service(
     )
 }
 
-/// Refuses a sticky volume unless `is_single` says that one task is asked for.
+/// Rejects a sticky volume unless `is_single` says that one task is asked for.
 pub(crate) fn check_sticky(definition: &TaskDefinition, is_single: bool) -> Result<(), Exception> {
     match definition.spec.sticky_volumes.first() {
         Some(name) if !is_single => Err(Exception::invalid_parameter(format!(
-            "The sticky volume {name} is for one task at a time: a count or desiredCount of at most 1, \
+            "The sticky volume {name} can be mounted by only one task at a time. Use a count or desiredCount of at most 1, \
              without the DAEMON strategy or task sets."
         ))),
         _ => Ok(()),
     }
 }
 
-/// ValidateTaskDefinition, Quorate's own: refuses what RegisterTaskDefinition or a service would refuse, and stores nothing.
+/// ValidateTaskDefinition, a Quorate extension: runs the validation of RegisterTaskDefinition and of a service, and stores nothing.
 pub fn validate(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let mut request = serde_json::Value::Object(input.object().clone());
     model::validate_input("RegisterTaskDefinition", &request)?;

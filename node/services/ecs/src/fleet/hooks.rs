@@ -1,4 +1,5 @@
-//! Runs of the hooks that a machine's own settings define, and UpdateContainerAgent. Only a hook's name is stored and sent.
+//! Requests and tracks the runs of hooks, including UpdateContainerAgent. A hook is a command in a machine's own settings. The
+//! control plane stores and sends only its name.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::InstanceId;
@@ -21,10 +22,10 @@ const REPORT_GRACE_MS: u64 = 30_000;
 const OUTPUT_MAX_CHARS: usize = 4096;
 const KEPT_MS: u64 = 7 * 86_400_000;
 
-/// An instance's latest run. The row's id is the instance's.
+/// An instance's latest hook run. The row's id is the instance id.
 #[derive(Serialize, Deserialize)]
 pub struct HookRun {
-    /// Differs from that of every earlier run on the instance.
+    /// Unique among the runs on this instance.
     id: String,
     name: String,
     timeout_s: u64,
@@ -114,7 +115,7 @@ pub fn exchange(
     let Some(mut run) = HookRun::of(state, instance).filter(|run| run.data.is_open(now)) else {
         return (None, None);
     };
-    // An agent that hears of the run late gets only the time that is left, and does not start it without any.
+    // An agent that learns of the run late gets only the remaining time. If no time remains, it does not start the hook.
     let timeout_s = run
         .data
         .timeout_s

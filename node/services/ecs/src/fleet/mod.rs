@@ -1,4 +1,5 @@
-//! Upkeep of machines: the rows and operations of hooks, rolls and managed scaling. The controllers `rolls` and `machines` act on them.
+//! Machine maintenance: the rows and operations of hooks, rolls and managed scaling. The controllers `rolls` and `machines` act
+//! on these rows.
 
 pub mod hooks;
 pub mod roll;

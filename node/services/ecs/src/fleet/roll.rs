@@ -1,4 +1,5 @@
-//! The row of a roll.
+//! The stored state of a roll. A roll drains a cluster's instances a few at a time, runs a maintenance hook on each, and
+//! activates it again.
 
 use quorate_core::ids::{ClusterName, InstanceId, ServiceKey};
 use quorate_core::placement::ZONE;
@@ -13,9 +14,9 @@ pub struct Roll {
     pub cluster: ClusterName,
     pub hook: String,
     pub at_once: usize,
-    /// For each phase of each instance.
+    /// The timeout of each phase on each instance.
     pub timeout_s: u64,
-    /// Empty for all instances that were registered at the start.
+    /// The instances to roll. Empty means all instances that were registered at the start.
     pub(super) only: Vec<InstanceId>,
     pub(super) started_at: Millis,
     pub status: Status,
@@ -23,7 +24,7 @@ pub struct Roll {
     /// The end of the failed hook's output.
     pub output: String,
     pub done: usize,
-    /// The zone and id of the instance that was begun last.
+    /// The zone and id of the last instance that the roll started on.
     pub cursor: Option<(String, InstanceId)>,
     pub members: Vec<Member>,
     #[serde(default)]
@@ -43,7 +44,7 @@ pub enum Status {
     Stopped,
 }
 
-/// An instance that is begun and not done.
+/// An instance that the roll is working on.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Member {
     pub instance: InstanceId,
@@ -53,7 +54,7 @@ pub struct Member {
     pub was_active: bool,
     /// Services whose sticky volume is here. They are down until the instance is active again.
     pub sticky_services: Vec<ServiceKey>,
-    /// Set until its volumes have left: the id of the last move, or empty.
+    /// Set until the instance's volumes have moved away. Holds the id of the last move job, or an empty string.
     #[serde(default)]
     pub volume_job: Option<String>,
 }
@@ -65,9 +66,9 @@ pub enum Phase {
     MovingVolumes,
     Draining,
     RunningHook,
-    /// Until the agent is connected and its runtime answers.
+    /// Waiting for the agent to connect and for its runtime to respond.
     Returning,
-    /// Active again, until the services of its sticky volumes are healthy.
+    /// The instance is active again. Waiting for the services of its sticky volumes to become healthy.
     Restoring,
     Failed,
 }
@@ -77,7 +78,7 @@ pub fn zone(instance: &Instance) -> &str {
 }
 
 impl Roll {
-    /// The instances that are not begun, in order.
+    /// The instances that the roll has not started on, in order.
     pub fn remaining<'a>(&self, state: &'a State) -> Vec<&'a Instance> {
         let cursor = self.cursor.as_ref().map(|(zone, id)| (zone.as_str(), *id));
         let is_included = |one: &&Instance| {

@@ -111,7 +111,7 @@ fn check_instances(cx: &Context<'_>, roll: &Roll) -> Result<(), Exception> {
     refuse_any(
         &all,
         |one| !one.connected,
-        "are not connected. Deregister them, or name the others",
+        "are not connected. Deregister them, or name only the connected instances",
     )?;
     let advice = format!(
         "have no hook {:.64}. Add it to `hooks` in their agents' settings and restart the agents",
@@ -179,7 +179,7 @@ pub fn resume(
     Ok(shown(cx, &record.data))
 }
 
-/// Instances that still drain are left drained. Those whose hook has begun go on to their end.
+/// Stops the roll. Instances that are still draining stay drained. Instances whose hook has started complete their remaining phases.
 pub fn stop(
     cx: &Context<'_>,
     request: ClusterRequest,

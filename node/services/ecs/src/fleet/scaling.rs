@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The row's id is `PROVIDER/TOKEN-ID`.
+/// A machine that managed scaling created. The row's id is `PROVIDER/TOKEN-ID`.
 #[derive(Serialize, Deserialize)]
 pub struct Machine {
     pub provider: ProviderName,
@@ -23,7 +23,7 @@ pub struct Machine {
     pub created_at: Millis,
     /// When the status last changed.
     pub since: Millis,
-    /// Calls in a row that failed, and the last one's error.
+    /// The number of consecutive failed calls.
     pub failures: u32,
     pub error: String,
     pub retry_at: Millis,
@@ -60,12 +60,13 @@ impl Machine {
     }
 }
 
-/// What scaling remembers about a provider. The row's id is the provider's name, and its version orders all decisions about it.
+/// The scaling state of a provider. The row's id is the provider's name. The row's version serializes all scaling decisions for
+/// the provider.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Scaling {
     pub desired: usize,
     pub surplus_since: Option<Millis>,
-    /// Machines in a row that never joined.
+    /// The number of consecutive machines that never joined.
     pub failures: u32,
     /// No machine is created before this: a warm-up, or the backoff after a failure.
     pub paused_until: Option<Millis>,

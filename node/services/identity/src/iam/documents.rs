@@ -1,4 +1,4 @@
-//! Checks of the policy documents that requests give.
+//! Validates the policy documents in requests.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::policy::{Policy, PolicyKind};
@@ -7,14 +7,14 @@ use quorate_services_base::access::conditions::{ineffective_deny, unavailable};
 use quorate_services_base::identity::rows::{Entity, EntityKind, ManagedPolicy};
 use quorate_services_base::records::Resource as _;
 
-/// Parses a document that a request gives. Stored ones were accepted by the rules of their time.
+/// Parses and validates a policy from a request. Stored policies are not validated again, because the rules may have changed since.
 pub fn parse_policy(document: &str, kind: PolicyKind) -> Result<Policy, Exception> {
     let malformed = |why| Exception::new(Kind::Modeled("MalformedPolicyDocumentException"), why);
     let policy = Policy::parse(document, kind).map_err(|error| malformed(error.to_string()))?;
     ineffective_deny(&policy).map_or(Ok(policy), |why| Err(malformed(why)))
 }
 
-/// Issuers that give tokens to anyone, and the claims beside `sub` that name a customer.
+/// Issuers that give tokens to anyone, each with the claims other than `sub` that identify a customer.
 const SHARED_ISSUERS: [(&str, &str); 5] = [
     (
         "token.actions.githubusercontent.com",
@@ -32,7 +32,7 @@ const SHARED_ISSUERS: [(&str, &str); 5] = [
     ("accounts.google.com", "email hd"),
 ];
 
-/// Refuses a trust policy that an older node could not read, and one that trusts every customer of a shared issuer.
+/// Rejects a trust policy that an older node could not read, and one that trusts every customer of a shared issuer.
 pub(super) fn check_federation(state: &State, policy: &Policy) -> Result<(), Exception> {
     for (arn, statement) in policy.federated() {
         version::admit(state, StateVersion::DELIVERY)
@@ -107,7 +107,7 @@ pub fn with_ineffective_deny(state: &State) -> Vec<(String, String)> {
     found.collect()
 }
 
-/// As IAM's quotas count it: without white space.
+/// A policy's size as IAM's quotas count it, without white space.
 pub(super) fn policy_size(document: &str) -> usize {
     document.chars().filter(|c| !c.is_whitespace()).count()
 }

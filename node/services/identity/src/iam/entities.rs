@@ -38,7 +38,7 @@ pub(super) fn create(
     Ok(json!({kind.title(): shown(cx, &entity)}))
 }
 
-/// An entity whose name is free.
+/// Builds a new entity. Fails if its name is taken.
 pub(super) fn new(
     cx: &Context<'_>,
     kind: EntityKind,

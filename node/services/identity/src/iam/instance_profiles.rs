@@ -1,4 +1,4 @@
-//! Instance profiles. They are records: no machine gets a role's credentials.
+//! Instance profiles. They are only stored: no machine gets a role's credentials.
 
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
@@ -14,7 +14,7 @@ use super::request::{
     Request, already_exists, check_quota, delete_conflict, page, shown_tags, tag_page,
 };
 
-/// Its id is its name in lower case. Its row refers to its role.
+/// An instance profile. The row's id is its name in lower case, and the row refers to its role.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InstanceProfile {
@@ -82,7 +82,7 @@ pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<Value, Exception
     Ok(json!({"InstanceProfile": shown(cx, &find(cx, &request.instance_profile_name)?)}))
 }
 
-/// All, or those of a role.
+/// Lists all instance profiles, or the profiles of one role.
 pub(super) fn list(
     cx: &Context<'_>,
     request: Request,

@@ -1,4 +1,4 @@
-//! The resources of IAM's own operations.
+//! The IAM resources on which IAM's own operations are authorized.
 
 use quorate_aws::arn;
 use quorate_services_base::access::{Need, each_named, texts};
@@ -43,7 +43,7 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
     })
 }
 
-/// `user` in `arn:aws:iam::ACCOUNT:user/NAME`.
+/// The resource type in an ARN, such as `user` in `arn:aws:iam::ACCOUNT:user/NAME`.
 pub(super) fn kind_in(arn: &str) -> &str {
     arn.split('/')
         .next()

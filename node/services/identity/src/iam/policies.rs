@@ -79,7 +79,7 @@ pub(super) fn list(
             && policy.data.path.starts_with(&request.path_prefix)
             && (!request.only_attached || counts.contains_key(&policy.arn(cx.arn_scope)))
     };
-    // AWS's come last: `~` sorts after every character of a name.
+    // AWS managed policies come last: `~` sorts after every character of a name.
     let key = |it: &Stored| {
         if it.data.is_of_aws {
             format!("~{}", it.arn(cx.arn_scope))
@@ -292,7 +292,7 @@ fn entities<'a>(cx: &Context<'a>) -> impl Iterator<Item = Record<Entity>> + use<
         .flat_map(move |kind| kind.all(state))
 }
 
-/// By policy ARN.
+/// The number of attachments of each policy, by ARN.
 fn attachment_counts(cx: &Context<'_>) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for arn in entities(cx).flat_map(|one| one.data.attached) {

@@ -1,4 +1,5 @@
-//! CreateLimitedUser, Quorate's own operation: a user with the policy behind `quorate key create --read-only`, `--deployer` and `--cluster`.
+//! CreateLimitedUser, a Quorate extension: creates a user with the preset policy of `quorate key create --read-only`,
+//! `--deployer` or `--cluster`.
 
 use quorate_aws::exception::Exception;
 use quorate_services_base::clusters;
@@ -18,7 +19,7 @@ pub struct Request {
     cluster: Option<String>,
 }
 
-/// Each includes the one before it.
+/// The access levels. Each level includes the previous level.
 #[derive(Clone, Copy, PartialEq, PartialOrd, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Access {
@@ -28,7 +29,7 @@ enum Access {
     Cluster,
 }
 
-/// Idempotent for a user who has exactly this policy.
+/// Creates the user. Also succeeds if the user already exists with exactly this policy.
 pub fn create_user(
     cx: &Context<'_>,
     request: Request,

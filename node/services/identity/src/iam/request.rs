@@ -1,4 +1,4 @@
-//! The request that IAM's handlers share, and the parts of their responses.
+//! The request type that IAM's handlers share, and helpers for their responses.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_aws::exception::{Exception, Kind};
@@ -17,7 +17,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// The members of every operation. The model has removed those that the called one lacks.
+/// The union of all operations' members. Validation has already removed the members that the called operation does not have.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Request {
@@ -95,7 +95,7 @@ impl Request {
     }
 }
 
-/// Empty for a session.
+/// The calling user's name, or an empty string if the caller is a session.
 pub(super) fn calling_user<'a>(cx: &Context<'a>) -> &'a str {
     cx.caller
         .arn
@@ -103,7 +103,7 @@ pub(super) fn calling_user<'a>(cx: &Context<'a>) -> &'a str {
         .map_or("", |(_, name)| name)
 }
 
-/// A page of `items`, which are in the order of their keys, under `member`.
+/// Renders one page of `items` as the response's `member`. The items must be sorted by key.
 pub(super) fn page<T>(
     paging: &Paging,
     member: &str,
@@ -123,7 +123,7 @@ pub(super) fn tag_page(paging: &Paging, mut tags: Tags) -> Result<Value, Excepti
     page(paging, "Tags", &tags, |tag| tag.key.clone(), shown_tag)
 }
 
-/// Absent if there are none.
+/// Renders the tags, or returns `None` if there are no tags.
 pub(super) fn shown_tags(tags: &Tags) -> Option<Value> {
     (!tags.is_empty()).then(|| tags.iter().map(shown_tag).collect())
 }
@@ -145,7 +145,7 @@ pub(super) fn delete_conflict(text: impl Into<String>) -> Exception {
     Exception::new(Kind::Modeled("DeleteConflictException"), text.into())
 }
 
-/// Refuses a count above one of IAM's quotas.
+/// Rejects a count above one of IAM's quotas.
 pub(super) fn check_quota(quota: &str, count: usize, max: usize) -> Result<(), Exception> {
     if count > max {
         return Err(Exception::new(

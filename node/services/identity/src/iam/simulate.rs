@@ -156,7 +156,7 @@ fn rights(cx: &Context<'_>, arn: &str) -> Result<Rights, Exception> {
     ))
 }
 
-/// The request's entries, and the principal's and the cluster's keys that they do not replace.
+/// The condition keys of a simulation: the principal's and the cluster's keys, overridden by the request's entries.
 fn keys(cx: &Context<'_>, entries: &[ContextEntry], rights: Option<&Rights>) -> Keys {
     let mut keys = rights.map(|rights| rights.keys.clone()).unwrap_or_default();
     add_environment(&mut keys, cx.arn_scope, cx.now);

@@ -18,12 +18,12 @@ use crate::sts::Session;
 use crate::task_secrets;
 
 const SERVICE_PRINCIPAL: &str = "ecs-tasks.amazonaws.com";
-/// As in ECS. A task keeps its credentials this long without a control plane, at most.
+/// The lifetime of a task's credentials, as in ECS. It bounds how long they work while the control plane is unreachable.
 const CREDENTIALS_MS: u64 = 6 * 3_600_000;
 /// How far the clock of the node that issued credentials may have been ahead.
 const CLOCK_SKEW_MS: u64 = 5 * 60_000;
 
-/// What decisions about a task's roles depend on.
+/// The context for authorizing a task's roles.
 #[derive(Clone, Copy)]
 pub struct TaskRoles<'a> {
     /// The replicated state.
@@ -35,7 +35,7 @@ pub struct TaskRoles<'a> {
 }
 
 impl TaskRoles<'_> {
-    /// Refuses a launch with a role that ECS cannot assume.
+    /// Rejects a launch with a role that ECS cannot assume.
     pub fn check(&self, roles: &Roles) -> Result<(), Exception> {
         roles
             .all()
@@ -57,8 +57,9 @@ impl TaskRoles<'_> {
             .map(|reference| self.assume(&reference))
             .transpose()?
             .flatten();
-        let role =
-            role.ok_or_else(|| Exception::client("The task has no task role that exists."))?;
+        let role = role.ok_or_else(|| {
+            Exception::client("The task has no task role, or its role does not exist.")
+        })?;
         let begun_by = format!("{TASK_PREFIX}{}", task.id);
         let mut session = Session::new(
             self.arn_scope,
@@ -72,7 +73,7 @@ impl TaskRoles<'_> {
         Ok((session, role))
     }
 
-    /// Whether a task can have been given this session by now.
+    /// Whether the cluster could have issued this session to a task by now.
     pub(crate) fn may_have_issued(&self, shown: &Session) -> bool {
         let id = shown
             .begun_by
@@ -102,7 +103,7 @@ impl TaskRoles<'_> {
         }))
     }
 
-    /// Refuses a secret that the task's execution role may not read. Without such a role, the launch was authorized for the secret instead.
+    /// Rejects a secret that the task's execution role may not read. Without such a role, the launch was authorized for the secret instead.
     pub fn check_secrets<'r>(
         &self,
         task: &Task,
@@ -114,7 +115,7 @@ impl TaskRoles<'_> {
         self.check_execution_role(task, needs)
     }
 
-    /// Refuses what the task's execution role may not do, if it has one.
+    /// Rejects what the task's execution role may not do, if it has one.
     pub fn check_execution_role(
         &self,
         task: &Task,
@@ -149,7 +150,7 @@ impl TaskRoles<'_> {
         Ok(())
     }
 
-    /// `None` if the role does not exist and the cluster runs tasks without it.
+    /// Finds a role and checks that ECS may assume it. Returns `None` if the role does not exist and the cluster does not require roles.
     fn assume(&self, reference: &str) -> Result<Option<Record<Entity>>, Exception> {
         let why = match Record::<Entity>::at(self.state, &role_key(reference)) {
             Some(role)
@@ -162,8 +163,8 @@ impl TaskRoles<'_> {
                 return Ok(Some(role));
             }
             None if !Settings::of(self.state).requires_roles => return Ok(None),
-            Some(_) => format!("Its trust policy does not allow {SERVICE_PRINCIPAL}."),
-            None => "It does not exist.".to_owned(),
+            Some(_) => format!("The role's trust policy does not allow {SERVICE_PRINCIPAL}."),
+            None => "The role does not exist.".to_owned(),
         };
         Err(Exception::client(format!(
             "ECS was unable to assume the role '{reference}' that was provided for this task. {why}"
@@ -193,7 +194,7 @@ pub fn pass_role(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
     pass_role_to(state, arn_scope, reference, SERVICE_PRINCIPAL)
 }
 
-/// The same for a role that another service is to assume.
+/// The permission `iam:PassRole`, for a role that the service `principal` will assume.
 pub fn pass_role_to(state: &State, arn_scope: &ArnScope, reference: &str, principal: &str) -> Need {
     let mut need = match Record::<Entity>::at(state, &role_key(reference)) {
         Some(role) => Need::new("iam:PassRole", role.arn(arn_scope)).tagged(Some(&role.tags)),

@@ -1,4 +1,4 @@
-//! The operations on aliases. One whose key has expired counts as absent.
+//! The KMS operations on aliases. An alias whose key has expired is treated as absent.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
@@ -30,7 +30,7 @@ fn save(cx: &Context<'_>, name: &str, target_key_id: String, changes: &mut Chang
     ));
 }
 
-/// The keys of AWS that stacks look up.
+/// Creates the AWS managed keys that infrastructure stacks look up.
 pub fn put_defaults(cx: &Context<'_>, changes: &mut Changes) {
     for service in [
         "ebs",
@@ -58,7 +58,7 @@ fn check_name(name: &str) -> Result<(), Exception> {
     {
         return Err(error(
             "InvalidAliasNameException",
-            "An alias begins with alias/ and not with alias/aws/, and has no colon.",
+            "An alias must begin with alias/, must not begin with alias/aws/, and cannot contain a colon.",
         ));
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! AWS KMS: keys and aliases as records, so that other resources can name them. There is no key material, and no operation that would use it.
+//! AWS KMS. Keys and aliases are only stored, so that other resources can refer to them. There is no key material, and no
+//! cryptographic operation.
 
 mod aliases;
 mod keys;
@@ -16,7 +17,7 @@ pub use self::aliases::put_defaults;
 const NAME: &str = "kms";
 const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
 const UNUSED: &str =
-    "Nothing is encrypted with it. Secrets are encrypted with the cluster's key file.";
+    "Nothing is encrypted with the KMS key. Secrets are encrypted with the cluster's key file.";
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -33,7 +34,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "DisableKey", "key/{KeyId}", keys::switch).since(SINCE),
         operation!(NAME, write, "UpdateKeyDescription", "key/{KeyId}", keys::set_description).since(SINCE),
         operation!(NAME, read, "GetKeyPolicy", "key/{KeyId}", keys::policy),
-        operation!(NAME, write, "PutKeyPolicy", "key/{KeyId}", keys::set_policy).stored_only("Only IAM policies decide who may manage a key.").since(SINCE),
+        operation!(NAME, write, "PutKeyPolicy", "key/{KeyId}", keys::set_policy).stored_only("The key policy is not enforced. Only IAM policies decide who may manage a key.").since(SINCE),
         operation!(NAME, write, "EnableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
         operation!(NAME, write, "DisableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
         operation!(NAME, read, "GetKeyRotationStatus", "key/{KeyId}", keys::rotation),

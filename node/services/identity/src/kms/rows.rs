@@ -39,7 +39,7 @@ impl Resource for Key {
     const KIND: &'static str = "kms:key";
 }
 
-/// Its id is its name, which begins with `alias/`.
+/// A key alias. The row's id is its name, which begins with `alias/`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Alias {
@@ -58,7 +58,7 @@ pub(super) fn arn_of(cx: &Context<'_>, resource: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, resource)
 }
 
-/// By id, ARN, alias or the ARN of an alias.
+/// Finds a key by id, ARN, alias name or alias ARN.
 pub(super) fn find(cx: &Context<'_>, given: &str) -> Result<Record<Key>, Exception> {
     let name = given.strip_prefix(&arn_of(cx, "")).unwrap_or(given);
     let alias = cx.state.table().read::<Alias>(name);
@@ -71,7 +71,7 @@ pub(super) fn find(cx: &Context<'_>, given: &str) -> Result<Record<Key>, Excepti
     .ok_or_else(|| error("NotFoundException", format!("Key '{given}' does not exist")))
 }
 
-/// One that can be changed.
+/// Finds a key that can be changed: it is neither managed by AWS nor pending deletion.
 pub(super) fn find_own(cx: &Context<'_>, given: &str) -> Result<Record<Key>, Exception> {
     let key = find(cx, given)?;
     let why = match key.data.deletion_date {

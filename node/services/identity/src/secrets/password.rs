@@ -9,7 +9,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::types::{GetRandomPasswordRequest, GetRandomPasswordResponse};
 
-/// Secrets Manager: the length of a password unless the caller gives one.
+/// Secrets Manager's default password length.
 const LENGTH: usize = 32;
 
 pub(super) fn alphanumeric(length: usize) -> String {

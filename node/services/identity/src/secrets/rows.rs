@@ -51,7 +51,7 @@ impl Resource for Secret {
     const KIND: &'static str = quorate_core::table::SECRET;
 }
 
-/// Methods of the stored row. `Record` belongs to another crate.
+/// Methods of the stored row. They are in an extension trait, because `Record` belongs to another crate.
 pub(super) trait SecretRecord: Sized {
     /// The secret with this name, ARN, or ARN without its suffix.
     fn find(state: &State, arn_scope: &ArnScope, id: &str) -> Result<Self, Exception>;
@@ -162,7 +162,7 @@ pub(crate) fn need(state: &State, arn_scope: &ArnScope, action: String, id: &str
     }
 }
 
-/// A secret that does not exist has no suffix yet. Policies match one with `-*` or `-??????`.
+/// The permission for a secret that does not exist, and so has no ARN suffix yet. Policies match the suffix with `-*` or `-??????`.
 fn missing(arn_scope: &ArnScope, action: String, name: &str) -> Need {
     Need::new(action, format!("{}{name}-XXXXXX", arn_prefix(arn_scope)))
 }

@@ -14,7 +14,7 @@ use super::types::*;
 use super::versions::{self, NewValue};
 
 const DAY_MS: u64 = 86_400_000;
-/// Secrets Manager: days for which a deleted secret can be restored.
+/// Secrets Manager's range for the recovery window of a deleted secret.
 const RECOVERY_DAYS: std::ops::RangeInclusive<i64> = 7..=30;
 
 pub(super) fn create(
@@ -107,7 +107,7 @@ pub(super) fn describe(
     })
 }
 
-/// No secret has a resource policy.
+/// Handles GetResourcePolicy. Secrets never have a resource policy here.
 pub(super) fn resource_policy(
     cx: &Context<'_>,
     request: GetResourcePolicyRequest,

@@ -11,11 +11,11 @@ use super::rows::SecretRecord as _;
 use super::rows::{CURRENT, Secret, StoredValue, Version, already_exists, not_found};
 use super::types::*;
 
-/// Secrets Manager: versions of one secret. Beyond that the oldest one without a label is deleted.
+/// Secrets Manager's limit on the versions of a secret. Beyond it, the oldest version without a label is deleted.
 const VERSIONS_MAX: usize = 100;
-/// Secrets Manager: staging labels of one secret.
+/// Secrets Manager's limit on the number of staging labels of one secret.
 const STAGES_MAX: usize = 20;
-/// Secrets Manager: bytes of a value.
+/// Secrets Manager's limit on the number of bytes of a value.
 const VALUE_MAX_BYTES: usize = 65_536;
 
 /// A value in plain text. `SecretBinary` stays base64.

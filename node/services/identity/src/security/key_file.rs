@@ -1,6 +1,6 @@
-//! The rotation of the key file: a new key goes to every node, and then the state puts it into use.
+//! Rotates the key file in two steps: the new key is sent to every node, and then a replicated change makes it the current key.
 //!
-//! The key travels only over the nodes' TLS connections. In the log, whoever has the old file could read it.
+//! The key travels only over the nodes' TLS connections. It never enters the Raft log, where anyone with the old key file could read it.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -40,12 +40,12 @@ pub async fn distribute(
             "Only a closed cluster can rotate its key file. See: quorate secure",
         ));
     }
-    // First without the new key, so that a node that is down does not leave an unused one with the others.
+    // Send the existing keys first. If a node is down, the call then fails before the other nodes have stored an unused key.
     send_to_all(nodes, cx.keychain.text()).await?;
     let mut fingerprint = cx.keychain.current_fingerprint();
     if request.adds_key {
         let (text, new) = cx.keychain.text_with_new_key().ok_or_else(|| {
-            Exception::invalid_parameter("The key file has as many keys as it can.")
+            Exception::invalid_parameter("The key file has reached the maximum number of keys, so it cannot be rotated again.")
         })?;
         send_to_all(nodes, text).await?;
         fingerprint = new;
@@ -71,7 +71,7 @@ struct UseRequest {
     fingerprint: String,
 }
 
-/// UseKey: seals with a key that `DistributeKeyFile` has returned. Idempotent.
+/// UseKey: makes a key that `DistributeKeyFile` returned the current key. Idempotent.
 pub fn use_key(cx: &Context<'_>, members: &Members, input: Input) -> Result<Intent, Exception> {
     typed::write(cx, input, |cx, UseRequest { fingerprint }, changes| {
         check_all_up(members)?;
@@ -89,7 +89,7 @@ pub fn use_key(cx: &Context<'_>, members: &Members, input: Input) -> Result<Inte
             || settings.keys.iter().any(|(key, _)| *key == fingerprint);
         if was_used || !cx.keychain.has(&fingerprint) {
             return Err(Exception::invalid_parameter(
-                "The fingerprint is not that of a new key in the key file.",
+                "The fingerprint does not match a new key in the key file.",
             ));
         }
         for row in cx.state.table().resources(State::ROTATED_KEY, "") {

@@ -1,4 +1,4 @@
-//! The keys of agents, each bound to one container instance, and UseJoinToken, by which a machine gets in.
+//! UseJoinToken, with which a machine joins the cluster, and the agents' keys. Each key is bound to one container instance.
 
 use quorate_aws::exception::Exception;
 use quorate_core::ids::{ClusterName, InstanceId};
@@ -15,17 +15,17 @@ use serde_json::{Value, json};
 use super::Settings;
 use super::tokens::{self, Token, is_authentic};
 
-/// What an instance has in place of the attribute `quorate.ingress` if its token did not allow that.
+/// The attribute that replaces `quorate.ingress` on an instance whose token does not allow ingress.
 pub const INGRESS_REFUSED: &str = "quorate.ingress.refused";
 /// A row for each instance that has a key, by the instance's id.
 pub const BOUND: &str = "quorate:bound-instance";
-/// A node may repeat its request this long. The state remembers the invitation's request id for longer, so the node gets one id.
+/// How long a joining node may retry its request. The invitation's request id is retained for longer, so every retry gets the same node id.
 const REPEATABLE_MS: u64 = 60_000;
 
 /// An agent's key. The row's id is the key's fingerprint.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Machine {
-    /// The only instance that it speaks for. It exists once the agent has registered.
+    /// The only instance that this key may act for. The instance exists once the agent has registered.
     pub instance: InstanceId,
     /// The instance's cluster.
     pub cluster: ClusterName,
@@ -47,7 +47,7 @@ impl Machine {
         Record::get(state, fingerprint).map(|record| record.data)
     }
 
-    /// Deregistering its instance revokes a key. Before the first registration, revoking its token does.
+    /// Whether the key is revoked: its instance was deregistered, or its token was revoked before the first registration.
     #[must_use]
     pub fn is_revoked(&self, state: &State) -> bool {
         match state.instance(&self.instance) {
@@ -57,7 +57,7 @@ impl Machine {
     }
 }
 
-/// Whether only the holder of a key may speak for an instance.
+/// Whether the instance is bound to a key, so that only the key's holder may act for it.
 #[must_use]
 pub fn has_key(state: &State, instance: InstanceId) -> bool {
     state
@@ -74,7 +74,7 @@ pub struct UseRequest {
     role: String,
     /// The fingerprint of its key.
     key: String,
-    /// An agent that ran without a token proves with these two which instance it is.
+    /// An agent that has run without a token proves its identity with this field and the next.
     #[serde(default)]
     instance_id: String,
     #[serde(default)]
@@ -173,7 +173,7 @@ fn enroll_agent(
     Ok(json!({}))
 }
 
-/// The instance that the agent has been so far, which it keeps with its tasks.
+/// The existing instance of an agent that has run without a token. The agent keeps that instance and its tasks.
 fn adopted(
     cx: &Context<'_>,
     request: &UseRequest,

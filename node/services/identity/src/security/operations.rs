@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 
 use super::{Settings, has_key};
 
-/// Every node derives all generations when it starts.
+/// Limits rotations, because every node derives all generations of the CA when it starts.
 const ROTATIONS_MAX: usize = 1000;
 
 pub fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Security, Exception> {
@@ -54,7 +54,7 @@ pub struct SecureRequest {
     force: bool,
 }
 
-/// Refuses plain HTTP and agents without a token from now on.
+/// Rejects plain HTTP and agents without a token from now on.
 pub fn secure(
     cx: &Context<'_>,
     request: SecureRequest,
@@ -88,7 +88,8 @@ enum Step {
     Finish,
 }
 
-/// A node that missed `begin` could not return after `finish`, so both need every member.
+/// Begins or finishes a rotation of the CA. Both steps need every member, because a node that missed `begin` could not reconnect
+/// after `finish`.
 pub fn rotate(cx: &Context<'_>, members: &Members, input: Input) -> Result<Intent, Exception> {
     typed::write(cx, input, |cx, request: RotateRequest, changes| {
         check_all_up(members)?;

@@ -32,14 +32,14 @@ const ADVICE: &str = "make a new one: quorate token create";
 
 #[derive(Serialize, Deserialize)]
 pub struct Token {
-    /// The cluster of an agent's token; `None` in a node's.
+    /// The cluster that an agent joins. `None` in a token for a node.
     pub(super) cluster: Option<ClusterName>,
     /// The node that leaves when the new one can vote.
     pub(super) replaces: Option<u64>,
     expires_at: Millis,
     uses: u32,
     used: u32,
-    /// When each node's key used it, so that a repeated request uses it once.
+    /// When each node key used the token, so that a retry does not count as another use.
     #[serde(default)]
     pub(super) node_keys: BTreeMap<String, Millis>,
     pub(super) is_revoked: bool,
@@ -47,7 +47,7 @@ pub struct Token {
     /// The instance of the agent that used it last.
     #[serde(default)]
     pub(super) instance: Option<InstanceId>,
-    /// The access key that it was made with. It ends with that key.
+    /// The access key that created the token. The token is valid only while that key is active.
     #[serde(default)]
     author: Option<KeyStamp>,
     /// Its agents cannot make themselves ingress instances.
@@ -103,7 +103,7 @@ pub fn create(
     );
     if !(1..=uses_max).contains(&uses) || !(1..=TTL_MAX_S).contains(&ttl_s) {
         return Err(Exception::invalid_parameter(format!(
-            "This token can have 1 to {uses_max} uses, and live from one second to 366 days."
+            "This token can have 1 to {uses_max} uses, and its lifetime must be between one second and 366 days."
         )));
     }
     if Record::<Token>::list(cx.state, "")
@@ -119,7 +119,7 @@ pub fn create(
     let may_mark_ingress = match (&cluster, request.ingress) {
         (None, Some(true)) => {
             return Err(Exception::invalid_parameter(
-                "ingress is for the tokens of agents.",
+                "ingress can be set only on a token for agents.",
             ));
         }
         (_, Some(asked)) => asked,
@@ -182,7 +182,7 @@ pub fn used_by(state: &State, id: &str) -> Option<InstanceId> {
     Record::<Token>::get(state, id)?.data.instance
 }
 
-/// Does nothing if the token has been forgotten.
+/// Revokes a token, if its row still exists.
 pub fn revoke_if_kept(state: &State, id: &str, changes: &mut Changes) {
     if let Some(mut token) = Record::<Token>::get(state, id) {
         token.data.is_revoked = true;
@@ -190,7 +190,7 @@ pub fn revoke_if_kept(state: &State, id: &str, changes: &mut Changes) {
     }
 }
 
-/// Agents create the default cluster. Any other has to exist.
+/// Resolves the cluster of an agent's token. The cluster must exist, except for the default cluster, which agents create.
 fn joinable(cx: &Context<'_>, text: Option<&str>) -> Result<ClusterName, Exception> {
     let name = clusters::named(cx, text)?;
     if name != ClusterName::default_cluster() {
@@ -199,7 +199,7 @@ fn joinable(cx: &Context<'_>, text: Option<&str>) -> Result<ClusterName, Excepti
     Ok(name)
 }
 
-/// Adds the token's text, which must not enter the log.
+/// Renders the response, and adds the token's text only now, because the text must not enter the Raft log.
 pub fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let mut response: admin::JoinToken =
         serde_json::from_slice(&typed::respond(cx, outcome)?).unwrap_or_default();
@@ -207,7 +207,7 @@ pub fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> 
     Ok(json_body(&response))
 }
 
-/// What a machine joins with.
+/// The token's text, which a machine presents to join.
 pub fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
     let token = find(cx.state, id)?;
     let addresses = cx
@@ -249,7 +249,7 @@ pub struct RevokeRequest {
     token_id: String,
 }
 
-/// Machines that have joined with it stay.
+/// Revokes a token. Machines that have already joined with it are not affected.
 pub fn revoke(
     cx: &Context<'_>,
     request: RevokeRequest,
@@ -261,13 +261,13 @@ pub fn revoke(
     Ok(shown(cx, &token))
 }
 
-/// Whether a key of this cluster made the token. It needs no state, so any node can turn strangers away.
+/// Whether the token derives from one of this cluster's keys. The check needs no state, so any node can reject foreign tokens.
 #[must_use]
 pub fn is_authentic(keychain: &Keychain, token: &JoinToken) -> bool {
     secrets(keychain, &token.id).any(|(_, secret)| is_same(&secret, &token.secret))
 }
 
-/// Whether the token's own key made it. Whoever has an older key could make one that is authentic.
+/// Whether the token derives from the key that its row names. Someone with an older key could forge a token that passes [`is_authentic`].
 pub(super) fn is_of_row(keychain: &Keychain, token: &JoinToken, row: &Record<Token>) -> bool {
     is_same(&secret(keychain, row), &token.secret)
 }
@@ -313,7 +313,7 @@ impl Token {
         }
     }
 
-    /// Whoever had the key file before a rotation can compute the tokens of that time.
+    /// Whether the token derives from the current key. Anyone who had the key file before a rotation can compute the older tokens.
     fn is_of_current_key(&self, cx: &Context<'_>) -> bool {
         self.key.as_deref().unwrap_or(cx.keychain.fingerprint())
             == cx.keychain.current_fingerprint()

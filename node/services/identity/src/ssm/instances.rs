@@ -1,4 +1,5 @@
-//! SSM DescribeInstanceInformation: container instances as managed instances, which external ones are. Traefik asks it for their addresses.
+//! SSM's DescribeInstanceInformation. It lists container instances as managed instances, as AWS does for external instances.
+//! Traefik calls it to get their addresses.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
@@ -11,7 +12,7 @@ use super::types::{
     InstanceInformationStringFilter as Filter,
 };
 
-/// SSM: instances on a page, unless the caller says otherwise.
+/// SSM's default page size.
 const PAGE: usize = 10;
 
 /// DescribeInstanceInformation, with filters of both forms: `InstanceIds`, `PingStatus`, `PlatformTypes`, `ResourceType`, `AgentVersion`.

@@ -10,7 +10,7 @@ use super::rows::ParameterRecord as _;
 use super::rows::{StoredParameter, error, id_of, invalid};
 use super::types::*;
 
-/// Parameter Store: entries of a page unless the caller says otherwise.
+/// Parameter Store's default page size.
 const PAGE: usize = 10;
 
 type Stored = Record<StoredParameter>;
@@ -154,7 +154,7 @@ pub(super) fn history(
     })
 }
 
-/// What the ids of the parameters below `path` start with.
+/// The common id prefix of the parameters below `path`.
 fn prefix_of(path: &str) -> String {
     match id_of(path).trim_end_matches('/') {
         "" => String::new(),

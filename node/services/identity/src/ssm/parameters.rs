@@ -15,15 +15,15 @@ use super::rows::ParameterRecord as _;
 use super::rows::{Details, SECURE, StoredParameter, StoredVersion, error, id_of, invalid};
 use super::types::*;
 
-/// Parameter Store: versions of one parameter. Beyond that the oldest is deleted.
+/// Parameter Store's limit on the versions of a parameter. Beyond it, the oldest version is deleted.
 pub(super) const VERSIONS_MAX: i64 = 100;
-/// Parameter Store: bytes of a value in the standard tier, and in the advanced tier.
+/// Parameter Store's limit on the number of bytes of a value in the standard tier, and in the advanced tier.
 const STANDARD_MAX_BYTES: usize = 4096;
 const ADVANCED_MAX_BYTES: usize = 8192;
-/// Parameter Store: levels of a name, and labels of one version.
+/// Parameter Store's limit on the number of levels of a name, and labels of one version.
 const LEVELS_MAX: usize = 15;
 const LABELS_MAX: usize = 10;
-/// Parameter Store: characters of a name.
+/// Parameter Store's limit on the length of a name.
 const NAME_MAX: usize = 1011;
 /// Bounds the memory and time that a caller's `AllowedPattern` can take.
 const PATTERN_MAX_BYTES: usize = 1 << 20;
@@ -145,7 +145,7 @@ fn check_name(name: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-/// The details of the new version: what the request says, else what the version before had.
+/// The details of the new version. Members that the request omits are copied from the previous version.
 fn details(
     cx: &Context<'_>,
     request: &PutParameterRequest,

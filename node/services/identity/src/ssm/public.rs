@@ -1,4 +1,4 @@
-//! Parameters that nobody stores: AWS's public ones that ECS stacks read, and references to secrets.
+//! Parameters that are computed instead of stored: AWS's public parameters that ECS stacks read, and references to secrets.
 
 use quorate_aws::exception::Exception;
 use quorate_services_base::access;
@@ -9,7 +9,7 @@ use super::rows::{SECURE, error, invalid};
 use super::types::Parameter;
 use crate::task_secrets;
 
-/// No machine starts from it.
+/// A placeholder AMI id. No machine is started from it.
 const IMAGE_ID: &str = "ami-00000000000000000";
 
 pub fn value(name: &str) -> Option<String> {
@@ -32,7 +32,7 @@ pub fn value(name: &str) -> Option<String> {
     }
 }
 
-/// `None` if the name is of neither kind.
+/// Resolves a public parameter or a reference to a secret. Returns `None` for any other name.
 pub(super) fn get(
     cx: &Context<'_>,
     name: &str,
@@ -67,7 +67,7 @@ pub(super) fn get(
     }))
 }
 
-/// A public parameter belongs to no account.
+/// The ARN of a public parameter, which has no account id.
 pub(super) fn arn_of(region: &str, name: &str) -> String {
     format!("arn:aws:ssm:{region}::parameter{name}")
 }

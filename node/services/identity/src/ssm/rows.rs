@@ -20,12 +20,12 @@ pub(super) const SECURE: &str = "SecureString";
 
 #[derive(Serialize, Deserialize)]
 pub struct StoredParameter {
-    /// As its author wrote it. The row's id has no leading slash, because `a` and `/a` are one parameter.
+    /// The name as the caller wrote it. The row's id has no leading slash, because `a` and `/a` are the same parameter.
     pub(super) name: String,
     /// The number of the newest version.
     pub(super) version: i64,
     pub(super) labels: BTreeMap<String, i64>,
-    /// Those of the newest version.
+    /// The details of the newest version.
     pub(super) details: Details,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn id_of(name: &str) -> &str {
     name.strip_prefix('/').unwrap_or(name)
 }
 
-/// Methods of the stored row. `Record` belongs to another crate.
+/// Methods of the stored row. They are in an extension trait, because `Record` belongs to another crate.
 pub(super) trait ParameterRecord: Sized {
     /// The parameter with this name or ARN.
     fn find(state: &State, arn_scope: &ArnScope, name: &str) -> Result<Self, Exception>;

@@ -21,9 +21,9 @@ use crate::security::Settings;
 
 /// The default length of a session. The model has its limits.
 pub(super) const SECONDS_DEFAULT: u64 = 3_600;
-/// Of a session that another session begins.
+/// The maximum duration of a session that another session starts (role chaining).
 const CHAINED_SECONDS_MAX: u64 = 3_600;
-/// Session policies travel in the token, and the token in a header.
+/// Limits session policies, because they are embedded in the token, which must fit into an HTTP header.
 const SESSION_POLICY_BYTES_MAX: usize = 2048;
 
 pub(super) fn needs(
@@ -127,7 +127,7 @@ pub(super) fn shown(cx: &Context<'_>, session: Session) -> AssumeRoleResponse {
 }
 
 /// Unless the cluster requires roles, a role that does not exist gives a session with the rights of the caller's key.
-/// A caller that has less than those rights cannot get one.
+/// A caller with fewer rights than its key cannot get such a session.
 fn id_of_missing_role(cx: &Context<'_>, arn: &str, name: &str) -> Result<String, Exception> {
     let session = &cx.caller.context.session;
     if Settings::of(cx.state).requires_roles || session.role_id.is_some() || session.has_policies()
@@ -191,7 +191,7 @@ pub(super) fn session_policies(
     }
 }
 
-/// The last part of the ARN of a role of this account, or of an account that is an alias of it: a pipeline names its role by ARN.
+/// The role name in an ARN. The ARN's account must be this account or an alias of it, because pipelines name their role by its full ARN.
 pub(super) fn role_name<'a>(cx: &Context<'_>, arn: &'a str) -> Result<&'a str, Exception> {
     let ours = arn::global(cx.arn_scope, "iam", "role/");
     let is_alias = |account: &str| {

@@ -1,5 +1,7 @@
-//! Temporary credentials without a table: the session token is the session, sealed with the deployment's key file; the secret follows from the token.
-//! So any node knows any session, and none outlives its time.
+//! Stateless temporary credentials. The session token is the session's data, encrypted with the key file, and the secret key
+//! derives from the token.
+//!
+//! Any node can therefore verify any session, and an expired session leaves nothing to clean up.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -17,12 +19,12 @@ use crate::access_keys;
 use crate::iam::task_roles::TaskRoles;
 use crate::security::Settings;
 
-/// What a token is sealed for.
+/// The name that an encrypted session token is bound to.
 const NAME: &str = "session";
 const PASSWORD: &str = "registry password";
 const PURPOSE: &str = "session secrets";
 
-/// What a session token says.
+/// The content of a session token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// `ASIA` and sixteen letters and digits.
@@ -34,13 +36,13 @@ pub struct Session {
     /// `AROA...:SESSION`.
     #[serde(rename = "u")]
     pub user_id: String,
-    /// The access key whose holder began it, be it by way of other sessions: with that it ends.
+    /// The access key that started the session, directly or through other sessions. The session ends when that key does.
     #[serde(rename = "b")]
     pub begun_by: String,
-    /// That key as it was then; `None` if it is not in the state.
+    /// The stamp of the key `begun_by` when the session started. `None` if the key is not in the state.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyStamp>,
-    /// It is good before this.
+    /// When the session expires.
     #[serde(rename = "e")]
     pub expires_at: Millis,
     /// Its rights.
@@ -82,7 +84,7 @@ impl Session {
             .is_none_or(|key| key.is_current(state, now))
     }
 
-    /// A password that stands for the caller, in the registry only. It has no colon, where clients would cut it.
+    /// A password that authenticates the caller to the image registry only. It has no colon, because clients split credentials at a colon.
     pub fn registry_password(cx: &Context<'_>, expires_at: Millis) -> String {
         let caller = cx.caller.clone();
         let session = Self {
@@ -94,11 +96,11 @@ impl Session {
             expires_at,
             scope: caller.context.session,
         };
-        // A password that began with a dash would pass for a flag.
+        // The prefix prevents a leading dash, which would be mistaken for a command-line flag.
         format!("q{}", cx.keychain.seal_token(PASSWORD, &session))
     }
 
-    /// What such a password says, if this deployment made it.
+    /// Decrypts a registry password. Returns `None` if this deployment did not issue it.
     #[must_use]
     pub fn of_registry_password(keychain: &Keychain, password: &str) -> Option<Self> {
         keychain.open_token(PASSWORD, password.strip_prefix('q')?)
@@ -111,12 +113,13 @@ impl Session {
         (token, secret)
     }
 
-    /// What the token says, if this deployment made it.
+    /// Decrypts a session token. Returns `None` if this deployment did not issue it.
     pub fn open(keychain: &Keychain, token: &str) -> Option<Self> {
         keychain.open_token(NAME, token)
     }
 
-    /// The same for a caller. Tasks cannot ask for new credentials early, so those outlast a rotation of the key file; no others do.
+    /// Decrypts a caller's session token. Only the credentials of tasks survive a rotation of the key file, because tasks cannot
+    /// renew them early.
     pub fn accept(
         keychain: &Keychain,
         state: &State,

@@ -11,11 +11,11 @@ use quorate_services_base::request::error;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-/// Of a key set, or any other document of a provider.
+/// The maximum size of a key set, or of any other document from a provider.
 pub const DOCUMENT_BYTES_MAX: usize = 256 << 10;
-/// As in IAM.
+/// The maximum number of keys in a key set, as in IAM.
 const KEYS_MAX: usize = 100;
-/// It travels in the session token.
+/// Limits the claim `sub`, because it is embedded in the session token.
 const SUBJECT_BYTES_MAX: usize = 1024;
 /// How far the provider's clock may differ.
 const CLOCK_SKEW_S: f64 = 30.0;
@@ -30,7 +30,7 @@ fn invalid(why: impl Into<String>) -> Exception {
 pub struct KeySet(Vec<(Jwk, DecodingKey)>);
 
 impl KeySet {
-    /// Keys of other kinds are passed over, as RFC 7517 asks.
+    /// Parses a key set. Keys of unsupported types are ignored, as RFC 7517 recommends.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Document {
@@ -70,7 +70,7 @@ impl KeySet {
         self.0.len()
     }
 
-    /// Without any private parts that the input had.
+    /// The key set as JSON, without any private key material that the input had.
     pub fn public_text(&self) -> String {
         json!({"keys": Vec::from_iter(self.0.iter().map(|(key, _)| key))}).to_string()
     }
@@ -94,7 +94,7 @@ pub struct Claims {
 }
 
 impl UnverifiedToken {
-    /// Refuses `none` and symmetric algorithms.
+    /// Parses a JWT and finds its provider. Rejects the algorithm `none` and symmetric algorithms.
     pub fn parse(state: &State, text: &str) -> Result<Self, Exception> {
         let text = text.trim();
         let decoded = jsonwebtoken::dangerous::insecure_decode::<Map<String, Value>>(text).ok();
@@ -137,7 +137,7 @@ impl UnverifiedToken {
 
     fn signed_claims(&self, keys: &KeySet) -> Option<Map<String, Value>> {
         let Header { alg, kid, .. } = &self.header;
-        // The library would read the machine's clock.
+        // Times are validated separately, because the library would read the machine's clock.
         let mut validation = Validation::new(*alg);
         (
             validation.validate_exp,
@@ -164,7 +164,7 @@ impl UnverifiedToken {
         })
     }
 
-    /// `keys` are the provider's.
+    /// Verifies the signature with the provider's `keys`, and then validates the claims.
     pub fn verify(self, keys: &KeySet, now: Millis) -> Result<Claims, Exception> {
         let all = self.signed_claims(keys).ok_or_else(|| {
             invalid("Couldn't verify the token's signature with any key of its provider.")
@@ -207,7 +207,7 @@ impl UnverifiedToken {
             audience: String::new(),
             all,
         };
-        // Users can often set an address of their choice. The second claim is Entra's.
+        // Users can often choose their e-mail address, so it must be verified. `xms_edov` is Microsoft Entra's claim for that.
         if ["email_verified", "xms_edov"]
             .iter()
             .all(|name| claims.get(name) != ["true"])
@@ -262,7 +262,8 @@ impl Claims {
         items.iter().filter_map(text).collect()
     }
 
-    /// `PROVIDER:CLAIM` for each claim but `iss`, which IAM lacks too, and for the nested one that sign-in uses.
+    /// The condition keys `PROVIDER:CLAIM`. There is one for each claim except `iss`, as in IAM, and one for the nested claim
+    /// that sign-in uses.
     pub(super) fn condition_keys(&self) -> Keys {
         let (mut keys, id) = (Keys::default(), self.provider.id());
         let nested = self

@@ -17,7 +17,7 @@ use super::session::Session;
 use super::token::Claims;
 use super::types::{AssumeRoleWithWebIdentityRequest, AssumeRoleWithWebIdentityResponse};
 
-/// Its IAM action.
+/// The IAM action of AssumeRoleWithWebIdentity.
 pub const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 
 /// AssumeRoleWithWebIdentity, once its token is verified.
@@ -107,7 +107,7 @@ pub fn sign_in(cx: &Context<'_>, claims: &Claims, wanted: &str) -> Result<Sessio
     ))
 }
 
-/// The error does not say whether the role exists.
+/// Finds the role, and checks that it trusts the token. The error does not reveal whether the role exists.
 fn trusting_role(
     cx: &Context<'_>,
     claims: &Claims,

@@ -1,4 +1,4 @@
-//! Who may use a repository: the needs of ECR's actions, and the pulls of tasks.
+//! Authorizes access to repositories, for ECR's actions and for the image pulls of tasks.
 
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
@@ -20,7 +20,7 @@ use super::rows::{self, Repository};
 /// The actions of a pull.
 pub const PULL: [&str; 2] = ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"];
 const SEALED_AS: &str = "image pull";
-/// Each layer's download has to begin within this.
+/// The lifetime of a pull grant. Each layer's download must begin within this time.
 const PULL_MS: u64 = 6 * 3_600_000;
 
 /// The ARN of the repository with this name.
@@ -62,7 +62,8 @@ pub(super) fn needs(
     })
 }
 
-/// Nothing for an image of another registry. A repository that does not exist yet counts, once the cluster has any.
+/// The permissions needed to pull an image. An image of another registry needs none. Once the cluster has any repository,
+/// repositories that do not exist yet need them too.
 pub fn needs_to_pull(state: &State, arn_scope: &ArnScope, image: &str) -> Vec<Need> {
     let is_in_use = state.table().count(Repository::KIND) > 0;
     let name = ImageName::in_registry(state, arn_scope, image).or_else(|| {
@@ -76,15 +77,15 @@ pub fn needs_to_pull(state: &State, arn_scope: &ArnScope, image: &str) -> Vec<Ne
 /// Lets an agent read one repository by digest.
 #[derive(Serialize, Deserialize)]
 pub struct PullGrant {
-    /// Its name.
+    /// The repository's name.
     pub repository: String,
-    /// Of the image that was asked for.
+    /// The digest of the requested image.
     pub digest: String,
     expires_at: Millis,
 }
 
 impl PullGrant {
-    /// For one container of a task or, by its image, the seed of one of its volumes, if its execution role allows it.
+    /// Grants the pull of a container's image, or of a volume's seed image, if the task's execution role allows it.
     pub fn of_task(roles: &TaskRoles<'_>, task: &Task, container: &str) -> Result<Self, Exception> {
         let TaskRoles {
             state,
@@ -105,8 +106,9 @@ impl PullGrant {
                     .find(|it| *it == container)
             })
             .map_or("", String::as_str);
-        let name = ImageName::in_registry(state, arn_scope, image)
-            .ok_or_else(|| Exception::client("Its repository or its registry alias was deleted"))?;
+        let name = ImageName::in_registry(state, arn_scope, image).ok_or_else(|| {
+            Exception::client("The image's repository or registry alias was deleted")
+        })?;
         roles.check_execution_role(task, needs_to_pull(state, arn_scope, image).into_iter())?;
         let revision = task
             .service
@@ -116,7 +118,7 @@ impl PullGrant {
         let reference = pinned.map_or(name.reference, String::as_str);
         let digest = match rows::image(state, name.repository, reference) {
             Some(image) => image.key.part,
-            // The machine may still have it.
+            // The registry lacks this digest, but the machine may still have the image.
             None if reference.contains(':') => reference.to_owned(),
             None if Record::<Repository>::get(state, name.repository).is_none() => {
                 return Err(rows::no_repository(name.repository, &arn_scope.account));
@@ -135,7 +137,7 @@ impl PullGrant {
         })
     }
 
-    /// As a token.
+    /// Encrypts the grant as a token.
     #[must_use]
     pub fn seal(&self, keychain: &Keychain) -> String {
         keychain.seal_token(SEALED_AS, self)

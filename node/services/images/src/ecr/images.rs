@@ -1,4 +1,5 @@
-//! ECR's operations on images. Those that carry manifests come in two halves, between which the server uses the blob store.
+//! ECR's operations on images. An operation that carries manifests is split in two, and the server accesses the blob store
+//! between the halves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ use super::types::{
     PutImageResponse,
 };
 
-/// Of all manifests in one response.
+/// The maximum total size of the manifests in one response.
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
 fn failure(id: &ImageIdentifier, code: &str, reason: &str) -> ImageFailure {
@@ -48,7 +49,11 @@ fn find(
         return Err(failure(id, "InvalidImageDigest", &why.to_string()));
     }
     if id.image_tag.as_ref().is_some_and(|tag| tag.contains(':')) {
-        return Err(failure(id, "InvalidImageTag", "A tag has no colon"));
+        return Err(failure(
+            id,
+            "InvalidImageTag",
+            "A tag cannot contain a colon",
+        ));
     }
     let reference = id.image_tag.as_ref().or(id.image_digest.as_ref());
     let reference = reference.ok_or_else(|| {
@@ -68,13 +73,13 @@ fn find(
         return Err(failure(
             id,
             "ImageTagDoesNotMatchDigest",
-            "The tag is that of another image",
+            "The tag belongs to another image",
         ));
     }
     Ok(image)
 }
 
-/// The named images, or else all, that pass the filter. In the order of their digests.
+/// The images that pass the filter, sorted by digest. If the request names images, only those are considered.
 pub(super) fn select(
     cx: &Context<'_>,
     repository: &str,
@@ -159,7 +164,7 @@ pub(super) fn describe(
     })
 }
 
-/// One for each tag, or one without a tag.
+/// One identifier for each tag, or a single identifier for an untagged image.
 fn identifiers(digest: &Digest, tags: impl IntoIterator<Item = String>) -> Vec<ImageIdentifier> {
     let mut tags: Vec<_> = tags.into_iter().map(Some).collect();
     tags.resize(tags.len().max(1), None);
@@ -192,7 +197,7 @@ pub(super) fn list(
     })
 }
 
-/// An image goes when its digest or its last tag is named, unless an index that stays lists it.
+/// Handles BatchDeleteImage. An image is deleted if the request names its digest or its last tag, unless a remaining index lists it.
 pub(super) fn batch_delete(
     cx: &Context<'_>,
     request: BatchDeleteImageRequest,
@@ -326,7 +331,7 @@ impl BatchGet {
         Ok(Self { images, response })
     }
 
-    /// `manifests` has one for each of the images.
+    /// Renders the response. `manifests` has one entry for each image.
     #[must_use]
     pub fn respond(mut self, manifests: &[Bytes]) -> Bytes {
         for (image, manifest) in self.response.images.iter_mut().zip(manifests) {
@@ -336,7 +341,7 @@ impl BatchGet {
     }
 }
 
-/// PutImage: the push, and the response for when it is recorded.
+/// Handles PutImage. Returns the push, and the response to send once the push is recorded.
 pub fn put(cx: &Context<'_>, input: Input) -> Result<(Push, Bytes), Exception> {
     let request: PutImageRequest = input.read()?;
     let name = rows::repository(cx, request.registry_id.as_ref(), &request.repository_name)?

@@ -17,7 +17,8 @@ use super::usage::Usage;
 /// ECR's limits, for a policy and for a pattern.
 const RULES_MAX: usize = 50;
 const WILDCARDS_MAX: usize = 4;
-/// An image that was pushed by digest is left alone this long, because its index may follow. So is one with a new tag, for its deployment.
+/// An image does not expire for this long after a push by digest, because its index may follow. The same holds after a new tag,
+/// because a deployment may follow.
 const FOLLOW_UP_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 86_400_000;
 
@@ -72,7 +73,7 @@ struct Action {
 }
 
 impl Selection {
-    /// A star in a prefix is no wildcard, and no tag has one.
+    /// Whether the rule can match any tag. In a prefix, `*` is not a wildcard, and no tag contains it.
     fn can_match(&self) -> bool {
         !self
             .tag_prefix_list
@@ -94,7 +95,8 @@ impl Selection {
 }
 
 impl LifecyclePolicy {
-    /// Refuses what ECR refuses, archival, expiry by last pull, and a rule that only seems to keep images.
+    /// Parses a policy with ECR's validation. Also rejects archival, expiry by last pull, and a rule that appears to keep images
+    /// but matches none.
     pub fn parse(text: &str) -> Result<Self, Exception> {
         let invalid = |why: String| {
             Exception::invalid_parameter(format!(
@@ -105,7 +107,9 @@ impl LifecyclePolicy {
             .map_err(|error| invalid(error.to_string()))?;
         policy.rules.sort_by_key(|rule| rule.rule_priority);
         if !(1..=RULES_MAX).contains(&policy.rules.len()) {
-            return Err(invalid(format!("a policy has 1 to {RULES_MAX} rules")));
+            return Err(invalid(format!(
+                "a policy must have 1 to {RULES_MAX} rules"
+            )));
         }
         policy.check_rules().map_err(invalid)?;
         Ok(policy)
@@ -151,7 +155,7 @@ impl LifecyclePolicy {
                         .iter()
                         .flatten()
                         .any(|it| it.matches('*').count() > WILDCARDS_MAX),
-                    "a pattern has at most four wildcards",
+                    "a pattern can have at most four wildcards",
                 ),
                 (
                     !it.can_match()
@@ -176,7 +180,7 @@ impl LifecyclePolicy {
         Ok(())
     }
 
-    /// The images that it expires, each with its rule's priority.
+    /// The images that the policy expires, each with its rule's priority.
     ///
     /// The first rule whose tags match an image decides it; later rules only count it. An image in an index, or an artifact whose subject
     /// exists, is neither counted nor expired.

@@ -1,4 +1,4 @@
-//! Reads what a manifest or an index refers to. Its bytes are stored as they came.
+//! Parses a manifest or an index to find what it refers to. The original bytes are stored unchanged.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use quorate_aws::exception::Exception;
 use quorate_resources::blobs::Digest;
 use serde::Deserialize;
 
-/// As in ECR.
+/// The maximum size of a manifest, as in ECR.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
-/// Each is a reference in one log entry.
+/// Limits a manifest's descriptors, because each becomes a reference in a single log entry.
 const DESCRIPTORS_MAX: usize = 1000;
 const MEDIA_TYPE_BYTES_MAX: usize = 255;
 
@@ -23,10 +23,10 @@ const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+
 #[derive(Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
-    /// Of the content.
+    /// The content's media type.
     #[serde(default)]
     pub media_type: String,
-    /// Of the content.
+    /// The content's digest.
     pub digest: Digest,
     /// In bytes.
     pub size: u64,
@@ -34,7 +34,7 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
-    /// Clients fetch it from elsewhere, and need not push it.
+    /// Whether this is a foreign layer, which clients fetch from elsewhere and need not push.
     pub(super) fn is_foreign(&self) -> bool {
         self.urls.as_ref().is_some_and(|urls| !urls.is_empty())
             || self.media_type.contains(".nondistributable.")
@@ -61,7 +61,7 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// `stated_type` is the media type that came beside the bytes.
+    /// Parses and validates a manifest. `stated_type` is the media type that the client sent with it.
     pub fn parse(bytes: &[u8], stated_type: Option<&str>) -> Result<Self, Exception> {
         let invalid = |why: String| {
             Exception::invalid_parameter(format!("The manifest is invalid: {why:.512}."))
@@ -107,7 +107,8 @@ impl Manifest {
             | (OCI_INDEX | DOCKER_LIST, None, None, Some(_)) => {}
             (OCI_MANIFEST | DOCKER_MANIFEST | OCI_INDEX | DOCKER_LIST, ..) => {
                 return Err(
-                    "an image has config and layers, and an index has only manifests".to_owned(),
+                    "an image must have config and layers, and an index must have only manifests"
+                        .to_owned(),
                 );
             }
             (other, ..) => return Err(format!("the media type {other} is not supported")),

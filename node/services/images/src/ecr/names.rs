@@ -10,10 +10,10 @@ use regex::Regex;
 
 use super::rows::{Repository, Settings};
 
-/// In the registry's settings.
+/// The maximum number of aliases in the registry's settings.
 pub const ALIASES_MAX: usize = 100;
 
-/// By ECR's rule.
+/// Whether `name` is a valid repository name in ECR.
 #[must_use]
 pub fn is_repository_name(name: &str) -> bool {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
@@ -22,7 +22,7 @@ pub fn is_repository_name(name: &str) -> bool {
     (2..=256).contains(&name.len()) && PATTERN.is_match(name)
 }
 
-/// By the rule of the OCI distribution API.
+/// Whether `tag` is a valid tag in the OCI distribution API.
 #[must_use]
 pub fn is_tag(tag: &str) -> bool {
     (1..=128).contains(&tag.len())
@@ -59,7 +59,7 @@ pub fn amazon_host(arn_scope: &ArnScope) -> String {
     )
 }
 
-/// Whether the host is this registry's without doubt: the address of a present or former node, or the configured one.
+/// Whether the host certainly means this registry: it is the configured host, or the address of a current or former node.
 fn is_own_host(state: &State, settings: &Settings, host: &str) -> bool {
     settings.host.as_deref() == Some(host) || state.nodes().any(|node| node.api_address == host)
 }
@@ -80,14 +80,14 @@ pub fn is_known_host(state: &State, arn_scope: &ArnScope, host: &str) -> bool {
 #[derive(Debug, PartialEq, Eq)]
 pub struct ImageName<'a> {
     pub(super) host: &'a str,
-    /// Without the host.
+    /// The repository's name, without the host.
     pub repository: &'a str,
     /// The digest, or else the tag.
     pub reference: &'a str,
 }
 
 impl<'a> ImageName<'a> {
-    /// `None` without a registry.
+    /// Parses an image name. Returns `None` if it names no registry.
     #[must_use]
     pub fn parse(image: &'a str) -> Option<Self> {
         split_image(image).map(|(host, repository, reference)| Self {
@@ -97,8 +97,8 @@ impl<'a> ImageName<'a> {
         })
     }
 
-    /// `None` unless the image comes from this registry. An account or an alias may also be a real registry, which keeps the repositories that
-    /// do not exist here.
+    /// Parses an image name, and returns `None` unless the image comes from this registry. An account id or an alias may also be
+    /// a real external registry, which still serves the repositories that do not exist here.
     #[must_use]
     pub fn in_registry(state: &State, arn_scope: &ArnScope, image: &'a str) -> Option<Self> {
         let name = Self::parse(image).filter(|name| is_known_host(state, arn_scope, name.host))?;

@@ -73,7 +73,7 @@ pub(super) fn set(
     };
     if request.force != Some(true) && check(cx, again).is_err() {
         return Err(Exception::invalid_parameter(
-            "This policy would prevent you from setting another one. To set it all the same, use force.",
+            "This policy would prevent you from setting another policy. To set it anyway, use force.",
         ));
     }
     record.data.policy = Some(request.policy_text);

@@ -1,4 +1,4 @@
-//! The changes that a push makes. Each expects the versions of what it was decided on, so any node can decide it.
+//! Computes the state changes of a push. Each change is conditional on the versions of the rows that it read, so any node can compute it.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ const UPLOAD_KEPT_MS: u64 = 24 * 3_600_000;
 const IMAGES_MAX: usize = 100_000;
 const TAGS_MAX: usize = 1000;
 
-/// A row with this content, whether it exists or not.
+/// A record with this content, which replaces any existing row.
 fn upsert<T: Resource>(
     cx: &Context<'_>,
     key: RowKey,
@@ -35,7 +35,7 @@ fn upsert<T: Resource>(
     Ok(record)
 }
 
-/// Gives a repository a blob that was just `stored`, or else one that is recorded.
+/// Adds a blob to a repository. The blob is either newly `stored`, or already recorded.
 pub fn add_layer(
     cx: &Context<'_>,
     repository: &str,
@@ -60,22 +60,22 @@ pub fn add_layer(
     Ok(())
 }
 
-/// A manifest on its way into a repository.
+/// A manifest that is being pushed to a repository.
 pub struct Push {
-    /// Its name.
+    /// The repository's name.
     pub repository: String,
     /// `None` for a push by digest.
     pub tag: Option<String>,
-    /// Of the bytes. The blob store verifies it.
+    /// The digest of `bytes`. The blob store verifies it.
     pub digest: Digest,
-    /// As they came.
+    /// The manifest exactly as the client sent it.
     pub bytes: bytes::Bytes,
-    /// What they say.
+    /// The parsed manifest.
     pub manifest: Manifest,
 }
 
 impl Push {
-    /// Refuses it before its bytes are stored.
+    /// Validates the push before its bytes are stored.
     pub fn check(&self, cx: &Context<'_>) -> Result<(), Exception> {
         self.record(
             cx,
@@ -87,7 +87,7 @@ impl Push {
         )
     }
 
-    /// `stored` is the blob of the manifest itself.
+    /// Records the image. `stored` is the blob of the manifest itself.
     pub fn record(
         &self,
         cx: &Context<'_>,
@@ -99,7 +99,7 @@ impl Push {
         let (mut references, bytes) = self.content(cx)?;
         references.extend([repository.key.clone(), rows::key::<Layer>(name, digest)]);
         let known = rows::get::<Image>(cx.state, name, digest);
-        // Each image has a blob, and their number is known without counting.
+        // Every image has a blob, so the number of blobs is a cheap upper bound on the number of images.
         if known.is_none()
             && cx.state.table().count(Blob::KIND) >= IMAGES_MAX
             && rows::image_count(cx.state, name) >= IMAGES_MAX
@@ -120,7 +120,7 @@ impl Push {
             manifest_bytes: stored.size,
             bytes,
             retagged_at: known.as_ref().map(|_| cx.now),
-            // As in ECR, another tag does not make it newer.
+            // As in ECR, adding a tag does not change the push time.
             pushed_at: known
                 .filter(|_| self.tag.is_some())
                 .map_or(cx.now, |it| it.data.pushed_at),
@@ -213,7 +213,7 @@ fn check_tag(
 ) -> Result<(), Exception> {
     if !is_tag(tag) {
         return Err(Exception::invalid_parameter(
-            "A tag has 1 to 128 letters, digits and characters of ._- and does not start with . or -",
+            "A tag must have 1 to 128 letters, digits and characters of ._- and must not start with . or -",
         ));
     }
     let is_excluded = repository

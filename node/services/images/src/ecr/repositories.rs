@@ -27,7 +27,7 @@ pub(super) fn create(
     rows::check_registry(cx, request.registry_id.as_ref())?;
     if !is_repository_name(name) {
         return Err(Exception::invalid_parameter(
-            "Invalid parameter at 'repositoryName': it has 2 to 256 lower-case letters and digits, which . _ - and / may separate.",
+            "Invalid parameter at 'repositoryName': it must have 2 to 256 lower-case letters and digits, optionally separated by . _ - or /.",
         ));
     }
     if Record::<Repository>::get(cx.state, name).is_some() {
@@ -119,7 +119,7 @@ pub(super) fn delete(
     })
 }
 
-/// The model keeps only the members of this operation's response.
+/// Handles PutImageTagMutability. It returns the whole repository, which the model trims to the response's members.
 pub(super) fn put_mutability(
     cx: &Context<'_>,
     request: PutImageTagMutabilityRequest,
@@ -172,7 +172,7 @@ fn save(
     Ok(shown(cx, record))
 }
 
-/// The API listener puts a host that the caller can reach into the URI.
+/// Renders a repository. The API listener later puts a host that the caller can reach into its URI.
 fn shown(cx: &Context<'_>, Record { key, data, .. }: Record<Repository>) -> types::Repository {
     types::Repository {
         created_at: data.created_at.as_epoch_seconds(),

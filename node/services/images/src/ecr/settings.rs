@@ -23,10 +23,10 @@ use super::types::{
     PutReplicationConfigurationResponse,
 };
 
-/// As in ECR.
+/// The lifetime of an authorization token, as in ECR.
 const TOKEN_MS: u64 = 12 * 3_600_000;
 const RULES_BYTES_MAX: usize = 64 << 10;
-/// In one log entry.
+/// The maximum number of layers that one log entry collects.
 const COLLECTED_MAX: usize = 200;
 
 pub(super) fn authorization_token(
@@ -113,13 +113,13 @@ pub(super) fn put_scanning(
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct ConfigureRequest {
-    /// An empty one removes it.
+    /// The registry's host name. An empty string removes the setting.
     host: Option<String>,
     add_aliases: Vec<String>,
     remove_aliases: Vec<String>,
 }
 
-/// ConfigureRegistry.
+/// Handles ConfigureRegistry.
 pub fn configure(
     cx: &Context<'_>,
     request: ConfigureRequest,
@@ -139,7 +139,7 @@ pub fn configure(
         )));
     }
     if let Some(host) = request.host {
-        // Task definitions may still name the one before.
+        // Keep the previous host as an alias, because task definitions may still name it.
         record
             .data
             .aliases
@@ -165,7 +165,7 @@ pub fn configure(
     Ok(store(cx, record.data))
 }
 
-/// DescribeImageStore.
+/// Handles DescribeImageStore.
 pub fn describe_store(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::ImageStore, Exception> {
     Ok(store(cx, Settings::record(cx.state).data))
 }
@@ -200,7 +200,7 @@ pub fn store(cx: &Context<'_>, settings: Settings) -> admin::ImageStore {
     }
 }
 
-/// CollectLayers: drops some of the layers that no image uses, without waiting for their time. The caller repeats it until none is left.
+/// CollectLayers: deletes a batch of unused layers without waiting for their grace period. The caller repeats the call until none is left.
 pub fn collect(
     cx: &Context<'_>,
     _: IgnoredAny,

@@ -15,7 +15,7 @@ use super::names::amazon_host;
 use super::rows::{self, Image, Repository};
 use super::usage::Usage;
 
-/// ListRepositorySummaries: those that the caller may describe.
+/// ListRepositorySummaries: lists the repositories that the caller may describe.
 pub fn repositories(
     cx: &Context<'_>,
     _: IgnoredAny,
@@ -62,7 +62,7 @@ pub struct ImagesRequest {
     repository_name: String,
 }
 
-/// ListImageSummaries: the newest first. Only a caller who may describe every service learns the names of the users.
+/// ListImageSummaries: lists images, newest first. Only a caller who may describe every service sees what uses each image.
 pub fn images(
     cx: &Context<'_>,
     request: ImagesRequest,

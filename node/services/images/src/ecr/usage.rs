@@ -19,7 +19,7 @@ use quorate_services_base::records::{Changes, Record, Resource};
 use super::names::ImageName;
 use super::rows::{self, Image};
 
-/// Named for one image.
+/// The maximum number of users that are listed for one image.
 const USERS_MAX: usize = 20;
 
 /// The users of all images.
@@ -54,7 +54,7 @@ impl Usage {
         self.users.get(&image.key).into_iter().flatten()
     }
 
-    /// Both what the name means now, and the digest that it meant when it was pulled.
+    /// Records a user of the image that the name resolves to now, and of the digest that it resolved to at the pull.
     fn add(&mut self, state: &State, image: &str, digest: Option<&String>, user: &str) {
         let Some(name) = ImageName::parse(image) else {
             return;
@@ -101,7 +101,7 @@ impl Usage {
     }
 }
 
-/// Applies `changes` only if none of these images, each a repository and a tag or digest, has got a user since `state`.
+/// Makes `changes` conditional on none of these images having gained a user since `state`. Each image is a repository with a tag or digest.
 #[must_use]
 pub fn while_unused(
     state: &State,

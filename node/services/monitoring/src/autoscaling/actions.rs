@@ -23,7 +23,7 @@ pub struct Action {
     pub timer: Timer,
 }
 
-/// As in AWS, an update keeps the schedule, the zone and the action that it leaves out, and drops the start and the end.
+/// Handles PutScheduledAction. As in AWS, an omitted schedule, time zone or action keeps its value, but an omitted start or end is removed.
 pub(super) fn put(
     cx: &Context<'_>,
     request: PutScheduledActionRequest,

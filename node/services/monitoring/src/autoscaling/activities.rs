@@ -9,7 +9,7 @@ use quorate_services_base::request::Given as _;
 use super::targets;
 use super::types::*;
 
-/// The newest first.
+/// Lists activities, newest first.
 pub(super) fn describe(
     cx: &Context<'_>,
     request: DescribeScalingActivitiesRequest,

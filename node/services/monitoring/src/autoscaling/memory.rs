@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 /// A time that is further ahead than this came from a wrong clock.
 const AHEAD_MAX_MS: u64 = 60_000;
 
-/// What is replicated between decisions.
+/// The replicated state that autoscaling keeps for one target.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
-    /// The desired count, and since when it has been that.
+    /// The desired count, and when it last changed.
     pub desired: Option<(u64, Millis)>,
-    /// By policy: when it last scaled, and the count before that, or before the first step of the same cooldown.
+    /// For each policy, when it last scaled and the desired count before it did. After several steps in one cooldown, the count
+    /// is from before the first step.
     pub scaled: BTreeMap<String, (Millis, u64)>,
     /// When it was last recorded that the maximum prevents a scale-out.
     pub at_max: Option<Millis>,

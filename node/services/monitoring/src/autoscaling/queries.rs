@@ -99,7 +99,7 @@ impl Query {
         }
     }
 
-    /// The newest first.
+    /// The statistic for each period, newest first.
     pub fn values(&self, range: &SeriesRange, samples: &Samples) -> Vec<Option<f64>> {
         let periods = samples.periods(range.start_s, self.period_s, self.unit.as_deref());
         let starts = (1..=(range.end_s - range.start_s) / self.period_s)

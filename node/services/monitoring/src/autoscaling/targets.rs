@@ -24,16 +24,17 @@ use super::types::*;
 const DIMENSION: &str = "ecs:service:DesiredCount";
 const PAGE_DEFAULT: usize = 50;
 
-/// Its id is its `ResourceId`. Its parts are its activities.
+/// A scalable target. The row's id is its `ResourceId`, and its activities are stored as parts.
 #[derive(Serialize, Deserialize)]
 pub struct Target {
     #[serde(rename = "shown")]
     pub settings: ScalableTarget,
-    /// By name.
+    /// The scaling policies, by name.
     pub policies: BTreeMap<String, Policy>,
     pub actions: BTreeMap<String, Action>,
     pub memory: Memory,
-    /// Why the desired count has yet to be brought within the bounds. At other times it may be set outside them by hand, as in AWS.
+    /// What changed the bounds, set until the desired count is brought within them. At other times a user may set a count outside
+    /// the bounds, as in AWS.
     pub bounds_changed_by: Option<String>,
     /// The number of the last activity.
     pub activities: u64,
@@ -50,7 +51,7 @@ impl Target {
         (self.settings.min_capacity, self.settings.max_capacity)
     }
 
-    /// Of a policy or a scheduled action.
+    /// The ARN of one of the target's policies or scheduled actions.
     pub(super) fn arn_of(&self, cx: &Context<'_>, kind: &str, name: &str) -> String {
         let id = self.settings.arn.rsplit('/').next().unwrap_or_default();
         arn::regional(
@@ -94,7 +95,8 @@ pub fn service_of<'a>(state: &'a State, resource_id: &str) -> Option<&'a Service
         .filter(|service| service.status == ServiceStatus::Active)
 }
 
-/// A service with a sticky volume has at most one task. It can get one after its target was registered.
+/// The maximum number of tasks for the service, which is 1 if it has a sticky volume. A service can gain such a volume after its
+/// target was registered.
 pub fn tasks_max(state: &State, service: &Service) -> u64 {
     let definition = service
         .primary()
@@ -106,7 +108,7 @@ pub fn tasks_max(state: &State, service: &Service) -> u64 {
     }
 }
 
-/// It follows from the `ResourceId`, so a policy can name a target before it exists.
+/// A target's ARN. It derives from the `ResourceId`, so an IAM policy can name a target before it exists.
 fn target_arn(cx: &Context<'_>, resource_id: &str) -> String {
     arn::regional(
         cx.arn_scope,
@@ -121,7 +123,7 @@ fn with_arn(cx: &Context<'_>, arn: &str) -> Option<RowKey> {
         .map(|row| row.key.clone())
 }
 
-/// Whoever sets up scaling must be allowed to update the service.
+/// The permissions that a call needs. A caller who sets up scaling must also be allowed to update the service.
 pub(super) fn needs(
     cx: &Context<'_>,
     operation: &Operation,
@@ -207,7 +209,7 @@ pub(super) fn selected<'a>(
         .filter(move |target| is_ecs && id.is_none_or(|id| target.id() == id))
 }
 
-/// `items` come in the order of their keys.
+/// One page of `items`, which must be sorted by key.
 pub(super) fn page<T>(
     paging: &Paging,
     order: Order,
@@ -217,7 +219,7 @@ pub(super) fn page<T>(
     paging.clamped().page_of(PAGE_DEFAULT, order, items, key)
 }
 
-/// Refuses bounds that no service can have. Up to `stored_max` they may exceed the quota.
+/// Validates the bounds. They may exceed the quota only up to `stored_max`.
 pub(super) fn check_bounds(
     cx: &Context<'_>,
     Bounds {
@@ -248,7 +250,7 @@ pub(super) fn check_bounds(
     Ok(())
 }
 
-/// What the request leaves out stays.
+/// Handles RegisterScalableTarget. Omitted members keep their values.
 pub(super) fn register(
     cx: &Context<'_>,
     request: RegisterScalableTargetRequest,

@@ -1,6 +1,7 @@
-//! What follows from an alarm's change of state: messages to its topics, and an event for rules.
+//! Processes an alarm's change of state: sends messages to its topics, and an event to the EventBridge rules.
 //!
-//! The change is a row that is written with the alarm, and deleted with what follows from it. So it counts once, whichever node leads.
+//! The change is a row that is written in the same transaction as the alarm, and deleted in the same transaction as its effects.
+//! So it is processed exactly once, even if the leader changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ use crate::sns::publish::{SUBJECT_CHARS_MAX, for_alarm};
 const BURST_WAIT_MS: u64 = 60_000;
 const FAILED: &str = "Failed to execute action";
 
-/// Its id is a log index and the alarm's name.
+/// A change of state that is not fully processed yet. The row's id is a log index and the alarm's name.
 #[derive(Serialize, Deserialize)]
 pub struct AlarmChange {
     alarm: Alarm,
@@ -38,13 +39,13 @@ impl Resource for AlarmChange {
     const KIND: &'static str = "cloudwatch:alarm-change";
 }
 
-/// Orders the changes of one alarm. `None` while a node would not know the row.
+/// The sequence number that orders an alarm's changes. `None` while some node is too old to know this kind of row.
 #[must_use]
 pub fn place(state: &State) -> Option<u64> {
     (state.version() >= StateVersion::NOTIFICATIONS).then(|| state.applied_index())
 }
 
-/// Does nothing if the state is as `before`.
+/// Queues a change, unless the alarm's state is the same as in `before`.
 pub fn queue(place: Option<u64>, mut before: AlarmStatus, alarm: &Alarm, changes: &mut Changes) {
     let Some(place) = place.filter(|_| before.state_value != alarm.status.state_value) else {
         return;
@@ -63,7 +64,7 @@ pub fn queue(place: Option<u64>, mut before: AlarmStatus, alarm: &Alarm, changes
     changes.put(&record);
 }
 
-/// One step, which fits a log entry: the actions, or the runs of the next rule that matches.
+/// Processes one step, which fits into a log entry. A step either runs the alarm's actions, or queues the runs of the next matching rule.
 pub fn advance(cx: &Context<'_>, mut record: Record<AlarmChange>, changes: &mut Changes) {
     let Some(after) = record.data.after_rule.replace(String::new()) else {
         record.data.run_actions(cx, changes);
@@ -80,7 +81,7 @@ pub fn advance(cx: &Context<'_>, mut record: Record<AlarmChange>, changes: &mut 
         return changes.delete(&record);
     };
     let mut history = RunHistory::of(cx.state, &rules::source(rule.id()));
-    // In a burst, the earlier runs have not had their turn.
+    // In a burst, wait for the rule's earlier runs, which have not been executed yet.
     if !history.has_room(rule.data.targets.len()) && record.due_at == Some(Millis(0)) {
         (record.data.after_rule, record.due_at) =
             (Some(after), Some(cx.now.plus_ms(BURST_WAIT_MS)));
@@ -95,7 +96,7 @@ pub fn advance(cx: &Context<'_>, mut record: Record<AlarmChange>, changes: &mut 
     changes.put(&record);
 }
 
-/// Of the alarm's last change, unless it was configured since.
+/// The failed action of the alarm's last change, unless the alarm was reconfigured since.
 pub fn failed_action(alarm: &Alarm) -> Option<&str> {
     let actions = alarm.status.history.iter().rev().take_while(|item| {
         item.history_item_type == "Action"
@@ -111,7 +112,7 @@ fn time_text(epoch_s: f64) -> String {
 }
 
 impl AlarmChange {
-    /// The controller of autoscaling runs scaling policies.
+    /// Runs the alarm's actions. Scaling policies are left to the autoscaling controller.
     fn run_actions(&self, cx: &Context<'_>, changes: &mut Changes) {
         let (alarm, mut stored) = (
             &self.alarm,

@@ -133,7 +133,7 @@ pub fn check_window(period: i64, periods: i64) -> Result<(), Exception> {
     Ok(())
 }
 
-/// The alarm of a request, with the state of a new one.
+/// Builds an alarm from a request, in its initial state.
 fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Exception> {
     fn required<T>(name: &str, member: Option<T>) -> Result<T, Exception> {
         member.ok_or_else(|| validation(format!("The parameter {name} is required.")))
@@ -263,7 +263,7 @@ pub(super) fn set_state(
     Ok(Empty {})
 }
 
-/// Those that exist.
+/// The alarms with these names. Unknown names are ignored.
 fn named(cx: &Context<'_>, names: &[String]) -> Result<Vec<Record<Alarm>>, Exception> {
     BTreeSet::from_iter(names)
         .into_iter()

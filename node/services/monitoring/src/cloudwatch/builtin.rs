@@ -1,4 +1,4 @@
-//! The metrics of ECS, Container Insights and load balancers: from what agents report, and from the state. Pure.
+//! The metrics of ECS, Container Insights and load balancers: from what agents report, and from the state. The module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,15 @@ const MIB: f64 = 1_048_576.0;
 /// A task that reserves no CPU is measured against one core.
 const CORE_UNITS: u64 = 1024;
 
-/// What a task's use is shown with.
+/// The labels and percentages that are reported with a task's resource usage.
 pub struct UsageLabels<'a> {
     /// The task's cluster, which for Fargate may not be the instance's.
     pub cluster: &'a str,
     /// Empty if no service started it.
     pub service: &'a str,
-    /// Percent of the CPU that it reserves.
+    /// The CPU usage, as a percentage of the task's reservation.
     pub cpu_percent: f64,
-    /// Percent of the memory that it reserves.
+    /// The memory usage, as a percentage of the task's reservation.
     pub memory_percent: f64,
 }
 
@@ -52,7 +52,7 @@ impl<'a> UsageLabels<'a> {
     }
 }
 
-/// Samples on their way to the series, combined by metric and second.
+/// A batch of samples to store, combined by metric and second.
 #[derive(Default)]
 pub struct Points(BTreeMap<String, Series>);
 
@@ -74,7 +74,7 @@ impl Points {
         }
     }
 
-    /// One for each metric.
+    /// Returns one series for each metric.
     #[must_use]
     pub fn into_series(self) -> Vec<Series> {
         self.0.into_values().collect()
@@ -104,7 +104,7 @@ impl Points {
         }
     }
 
-    /// A service gets one sample for each task, and the cluster one for each core or GiB of the instance.
+    /// Adds an agent's usage report. A service gets one sample per task. The cluster gets one sample per core or GiB of the instance.
     pub fn add_usage(
         &mut self,
         state: &State,
@@ -283,7 +283,7 @@ impl Points {
         points
     }
 
-    /// Of the services in clusters with Container Insights.
+    /// Adds the task counts of the services in clusters with Container Insights.
     fn add_task_counts(&mut self, state: &State, now_s: i64) {
         let has_insights = |it: &&quorate_core::state::Cluster| {
             it.document.object().get("settings").is_some_and(|all| {
@@ -317,7 +317,7 @@ impl Points {
         }
     }
 
-    /// Also adds a zero to the request counts, so that an idle balancer has values instead of gaps.
+    /// Adds the metrics of target groups. Also adds a zero to the request counts, so that an idle balancer has values instead of gaps.
     fn add_target_groups(&mut self, state: &State, now_s: i64) {
         let pairs = state.table().resources(GROUP, "").flat_map(|row| {
             balancers_of(state, &row.key)

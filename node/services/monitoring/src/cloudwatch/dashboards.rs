@@ -1,4 +1,4 @@
-//! Dashboards. They are records: nothing draws them.
+//! CloudWatch dashboards. They are only stored, and never displayed.
 
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
@@ -15,7 +15,7 @@ use super::types::*;
 
 const BODY_BYTES_MAX: usize = 256 << 10;
 
-/// Its id is its name.
+/// A stored dashboard. The row's id is its name.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Dashboard {
@@ -63,7 +63,7 @@ pub(super) fn put(
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     {
         return Err(invalid(
-            "DashboardName has up to 255 letters, digits, hyphens and underscores.",
+            "DashboardName can have up to 255 letters, digits, hyphens and underscores.",
         ));
     }
     check_size("DashboardBody", &body, BODY_BYTES_MAX)?;

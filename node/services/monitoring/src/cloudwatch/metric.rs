@@ -1,4 +1,4 @@
-//! A metric's identity, its statistics, and combining buckets into periods. Pure.
+//! A metric's identity, its statistics, and combining buckets into periods. The module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) const TIERS: [(i64, i64); 3] = [(10, 15 * 60), (60, 3 * 3600), (300, 
 /// Only Quorate itself writes to namespaces with this prefix.
 pub(crate) const BUILTIN_PREFIX: &str = "AWS/";
 pub(super) const INSIGHTS: &str = "ECS/ContainerInsights";
-/// Between two samples of a level, such as the CPU of a task.
+/// The sampling interval of a gauge, such as a task's CPU usage.
 const SAMPLE_EVERY_S: f64 = 5.0;
 
 pub(super) fn invalid(message: impl Into<String>) -> Exception {
@@ -51,7 +51,7 @@ impl MetricId {
         json!(self).to_string()
     }
 
-    /// What the keys of all namespaces that start with `start` begin with.
+    /// The common key prefix of all namespaces that begin with `start`.
     pub(super) fn key_prefix(start: &str) -> String {
         let mut prefix = json!([start]).to_string();
         prefix.truncate(prefix.len() - 2);
@@ -130,13 +130,14 @@ pub(super) fn check_period(period_s: i64) -> Result<i64, Exception> {
 pub struct Samples {
     pub(super) unit: String,
     pub(super) buckets: BTreeMap<i64, Bucket>,
-    /// It is sampled every few seconds here, and once a minute on AWS.
+    /// Whether the metric is a gauge. Quorate samples a gauge every few seconds, and AWS once a minute.
     is_level: bool,
     resolution_s: i64,
 }
 
 impl Samples {
-    /// One for each of `count` ranges. Of two copies of a bucket the one with more samples wins, since a node may have missed some.
+    /// Merges the nodes' replies into one result for each of `count` ranges. If nodes disagree on a bucket, the copy with more
+    /// samples wins, because a node may have missed some.
     pub fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
         let mut merged: Vec<Self> = (0..count).map(|_| Self::default()).collect();
         for reply in replies {
@@ -163,7 +164,7 @@ impl Samples {
         merged
     }
 
-    /// One bucket for each period after `start_s` that has samples, oldest first. None if `unit` is another.
+    /// One bucket for each period after `start_s` that has samples, oldest first. Empty if `unit` differs from the metric's unit.
     pub fn periods(&self, start_s: i64, period_s: i64, unit: Option<&str>) -> Vec<Bucket> {
         let mut periods: Vec<Bucket> = Vec::new();
         for bucket in self
@@ -183,7 +184,8 @@ impl Samples {
         periods
     }
 
-    /// One sample for each source and minute. The number of sources comes from the median bucket, so a late or lost report does not change it.
+    /// Rescales a period to one sample per source and minute, as AWS counts. The number of sources comes from the median bucket,
+    /// so a late or lost report does not change it.
     fn count_as_aws(&self, period: &mut Bucket, period_s: i64) {
         let mut counts = Vec::from_iter(
             self.buckets

@@ -25,7 +25,7 @@ const QUERIES_MAX: usize = 500;
 const DATAPOINTS_MAX: i64 = 100_800;
 const STATISTICS_POINTS_MAX: i64 = 1440;
 const RECENT_S: i64 = 3 * 3600;
-/// Namespace, name and dimensions together.
+/// The maximum total size of a metric's namespace, name and dimensions.
 const KEY_BYTES_MAX: usize = 2048;
 /// Keeps arithmetic on a request's times far from overflowing.
 const TIME_S_MAX: f64 = 1e12;
@@ -138,7 +138,7 @@ fn bucket_of(datum: &MetricDatum, now_s: i64) -> Result<Bucket, Exception> {
     Ok(bucket)
 }
 
-/// What a request wants of one metric.
+/// The time range and resolution to read for one metric.
 fn range(
     cx: &Context<'_>,
     times: [f64; 2],
@@ -237,7 +237,7 @@ pub(super) async fn get_statistics(
     })
 }
 
-/// The token is the number of datapoints that earlier pages had.
+/// Handles GetMetricData. The pagination token is the number of datapoints on the earlier pages.
 pub(super) async fn get_data(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,

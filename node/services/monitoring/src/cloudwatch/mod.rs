@@ -46,7 +46,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", alarms::find_tagged),
         operation!(NAME, tag, "TagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),
         operation!(NAME, untag, "UntagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),
-        operation!(NAME, write, "PutDashboard", "dashboard/{DashboardName}", dashboards::put).stored_only("Nothing draws it. Use the console, or Grafana.").since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "PutDashboard", "dashboard/{DashboardName}", dashboards::put).stored_only("The dashboard is not displayed anywhere. Use the console or Grafana instead.").since(StateVersion::NOTIFICATIONS),
         operation!(NAME, read, "GetDashboard", "dashboard/{DashboardName}", dashboards::get),
         operation!(NAME, list, "ListDashboards", "*", dashboards::list),
         operation!(NAME, write, "DeleteDashboards", "dashboard/{DashboardNames}", dashboards::delete).since(StateVersion::NOTIFICATIONS),

@@ -1,4 +1,4 @@
-//! One node's recent metrics, in bounded memory. Pure.
+//! One node's recent metrics, in bounded memory. The module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -8,9 +8,10 @@ use quorate_proto::monitoring::{Bucket, Series, SeriesQuery, SeriesRange};
 
 use super::metric::{self, BUILTIN_PREFIX, MetricId, TIERS};
 
-/// A series takes up to 23 KB.
+/// The maximum number of custom series. A series takes up to 23 KB.
 const CUSTOM_MAX: usize = 2_000;
-/// All series. Other nodes may have accepted custom ones at the same time, so the limit above is not applied to theirs.
+/// The maximum number of series in total. Only this limit applies to series from other nodes, which may have accepted custom
+/// series concurrently.
 const SERIES_MAX: usize = 12_000;
 /// Buckets are allocated this many at a time.
 const GROWTH: usize = 16;
@@ -18,7 +19,7 @@ const GROWTH: usize = 16;
 #[derive(Default)]
 struct Stored {
     unit: String,
-    /// By [`TIERS`], each in time order.
+    /// The buckets for each of the [`TIERS`], in time order.
     tiers: [VecDeque<Bucket>; 3],
 }
 
@@ -80,7 +81,7 @@ impl SeriesStore {
         self.series.len()
     }
 
-    /// Refuses points of `PutMetricData` that would exceed the limit on series, or that have another unit than their series.
+    /// Rejects points of `PutMetricData` that would exceed the limit on series, or that have another unit than their series.
     pub fn admit(&self, points: &[Series]) -> Result<(), Exception> {
         if let Some((key, stored)) = points.iter().find_map(|one| {
             self.series
@@ -108,7 +109,7 @@ impl SeriesStore {
         Ok(())
     }
 
-    /// For further custom metrics.
+    /// How many more custom metrics fit.
     fn room(&self) -> usize {
         let builtin = [BUILTIN_PREFIX, metric::INSIGHTS].map(MetricId::key_prefix);
         let custom = self
@@ -187,7 +188,7 @@ impl SeriesStore {
         });
     }
 
-    /// For ranges, one series each, in their order.
+    /// Answers a query. For a query of ranges, returns one series per range, in the same order.
     #[must_use]
     pub fn query(&self, query: &SeriesQuery) -> Vec<Series> {
         if !query.ranges.is_empty() {

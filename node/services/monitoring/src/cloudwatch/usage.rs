@@ -35,7 +35,7 @@ pub async fn describe(
         .into_iter()
         .flat_map(|reply| reply.usage)
         .collect();
-    // An agent that has just moved is known to two nodes.
+    // An agent that has just reconnected to another node is reported by both nodes.
     reports.sort_by_key(|report| report.time_ms);
     let newest: BTreeMap<_, _> = reports
         .iter()

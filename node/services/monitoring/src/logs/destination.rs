@@ -1,4 +1,4 @@
-//! Decides which log group and stream a container's output goes to. Agents have no say in it.
+//! Decides which log group and stream a container's output goes to. Agents cannot choose the destination.
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::Document;
@@ -17,17 +17,18 @@ const DEFAULT_RETENTION_DAYS: i64 = 7;
 /// Where the blocks of one container are stored.
 #[derive(Clone, Debug)]
 pub struct Destination {
-    /// For their headers.
+    /// The source to write into the blocks' headers.
     pub source: Source,
     /// Says why this is not the group that `awslogs` names.
     pub notice: Option<String>,
 }
 
-/// A group has to be created first, by this command.
+/// The log group does not exist yet. This command creates it.
 pub struct MissingGroup(pub Box<Command>);
 
 impl Destination {
-    /// The destination of what `instance` sends as `claimed`. `is_first` marks the container's first block. `unique` differs between calls.
+    /// The destination for output that `instance` attributes to `claimed`. `is_first` marks the container's first block. `unique`
+    /// must differ between calls.
     pub fn of(
         roles: TaskRoles<'_>,
         instance: &Instance,
@@ -41,7 +42,7 @@ impl Destination {
         let cluster = own
             .map_or(&instance.cluster, |task| &task.cluster)
             .to_string();
-        // A task that the state has forgotten keeps the labels that its agent gives. That of another instance gets none.
+        // If the task is no longer in the state, keep the agent's labels. If the task belongs to another instance, drop them.
         let is_labelled = own.is_some() || known.is_none();
         let service = own.map_or(claimed.service.as_str(), |task| {
             task.service
@@ -173,7 +174,7 @@ fn shortened(text: &str) -> String {
     text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
 }
 
-/// A name that is too long loses its start, so that the task's id stays.
+/// Joins the parts of a stream name. A name that is too long is truncated at its start, which preserves the task id.
 fn stream_name(parts: &[&str]) -> String {
     let name = parts.join("/").replace([':', '*'], "_");
     Some(name[name.ceil_char_boundary(name.len().saturating_sub(NAME_BYTES_MAX))..].to_owned())

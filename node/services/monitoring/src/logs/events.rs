@@ -18,8 +18,8 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const EVENT_OVERHEAD_BYTES: usize = 26;
 const AGE_MS_MAX: i64 = 14 * DAY_MS;
 const FUTURE_MS_MAX: i64 = 2 * 3_600_000;
-/// `aws logs tail` never asks for events older than the newest that it has seen. FilterLogEvents therefore hides the output of tasks for this
-/// long, by when that of all instances has arrived.
+/// FilterLogEvents hides new output of tasks for this long, so that the output of all instances can arrive. Otherwise `aws logs
+/// tail` would miss late events, because it never asks for events older than the newest that it has seen.
 const HOLDBACK_MS: i64 = 2_000;
 
 pub(super) async fn put(
@@ -139,7 +139,7 @@ fn token(is_backward: bool, key: EventKey) -> String {
     format!("{}/{}", if is_backward { 'b' } else { 'f' }, key_text(key))
 }
 
-/// What both reads have in common.
+/// The members that GetLogEvents and FilterLogEvents share.
 struct Range {
     next_token: Option<String>,
     start_from_head: Option<bool>,
@@ -171,7 +171,7 @@ fn query(
     })
 }
 
-/// CloudWatch has no empty messages.
+/// Renders an event. Returns `None` for an empty message, which CloudWatch never returns.
 fn render(event: &Event) -> Option<OutputLogEvent> {
     let time_ms = event.key.filter(|_| !event.message.is_empty())?.time_ms;
     Some(OutputLogEvent {
@@ -206,7 +206,7 @@ pub(super) async fn get(
         return Err(rows::not_found("stream"));
     }
     let key_of = |event: Option<&Event>| event.and_then(|event| event.key);
-    // At the end of the stream, the token in the direction of the query is the one that was sent.
+    // At the end of the stream, the token for the query's direction equals the token that the caller sent.
     let onward = page
         .resume_after
         .or(key_of(page.events.last()))

@@ -22,7 +22,7 @@ const RETENTION_DAYS: [i64; 22] = [
 const STANDARD: &str = "STANDARD";
 pub(super) const PAGE_DEFAULT: usize = 50;
 
-/// The default group of a cluster is exempt, so that output always has a place.
+/// Checks the quota of log groups. A cluster's default group is exempt, so that output can always be stored.
 pub(super) fn check_room(state: &State) -> Result<(), Exception> {
     if state.table().count(LOG_GROUP) >= quorate_services_base::quotas::limit(state, LOG_GROUP) {
         return Err(Exception::new(
@@ -36,7 +36,7 @@ pub(super) fn check_room(state: &State) -> Result<(), Exception> {
     Ok(())
 }
 
-/// `unique` differs between two groups of one name.
+/// Builds a new group. `unique` distinguishes it from earlier groups with the same name.
 pub(super) fn new(name: &str, unique: &str, now: Millis) -> Record<Group> {
     Record::new(
         name,

@@ -1,4 +1,4 @@
-//! Metric filters. The node that takes a block of events turns those that match into samples.
+//! Metric filters. The node that receives a block of log events turns the matching events into metric samples.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ const FILTERS_MAX: usize = 100;
 const DIMENSIONS_MAX: usize = 3;
 const DIMENSION_BYTES_MAX: usize = 255;
 
-/// Its id is its group's name, a space and its own.
+/// A metric filter. The row's id is the group's name, a space and the filter's name.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MetricFilter {
@@ -82,7 +82,7 @@ impl Transformation {
         ))
     }
 
-    /// `None` if the event lacks one of the fields.
+    /// The sample for one event, or `None` if the event lacks a selected field.
     fn sample(&self, pattern: &Pattern, message: &[u8], time_s: i64) -> Option<Series> {
         let value = if pattern.matches(message) {
             number(&self.metric_value)

@@ -48,7 +48,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, list_tags, "ListTagsLogGroup", "log-group:{logGroupName}:log-stream:", rows::find_tagged),
         operation!(NAME, tag, "TagLogGroup", "log-group:{logGroupName}:log-stream:", rows::find_tagged).since(SINCE),
         operation!(NAME, write, "UntagLogGroup", "log-group:{logGroupName}:log-stream:", groups::untag).since(SINCE),
-        operation!(NAME, write, "AssociateKmsKey", "log-group:{logGroupName}:log-stream:", groups::set_key).stored_only("Logs are not encrypted with it.").since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "AssociateKmsKey", "log-group:{logGroupName}:log-stream:", groups::set_key).stored_only("Logs are not encrypted with the KMS key.").since(StateVersion::NOTIFICATIONS),
         operation!(NAME, write, "DisassociateKmsKey", "log-group:{logGroupName}:log-stream:", groups::set_key).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, write, "PutMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::put).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, write, "DeleteMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::delete).since(StateVersion::NOTIFICATIONS),

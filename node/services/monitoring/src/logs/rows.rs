@@ -29,7 +29,7 @@ pub struct Group {
     pub(super) retention_days: Option<i64>,
     #[serde(default)]
     pub(super) is_protected: bool,
-    /// Both are only shown. The class is absent for STANDARD.
+    /// The KMS key and the class are only stored and returned. The class is absent for STANDARD.
     pub(super) kms_key_id: Option<String>,
     pub(super) class: Option<String>,
 }
@@ -46,7 +46,7 @@ impl Group {
     }
 }
 
-/// A part of its group. The streams of tasks have no row unless they were deleted.
+/// A log stream, stored as a part of its group. A task's stream has no row unless it was deleted.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Stream {
     /// `None` if it is deleted.
@@ -79,7 +79,7 @@ pub(super) fn group_name<'a>(cx: &Context<'_>, identifier: &'a str) -> &'a str {
         .map_or(identifier, |rest| rest.trim_end_matches(":*"))
 }
 
-/// Authorization and handlers both find the group this way.
+/// The name of the group in a request. Authorization and the handlers both use this function.
 fn named_in<'a>(cx: &Context<'_>, input: &'a Map<String, Value>) -> &'a str {
     let named = ["logGroupName", "logGroupIdentifier", "resourceArn"]
         .into_iter()
@@ -169,7 +169,7 @@ pub struct Retention<'a> {
 }
 
 impl<'a> Retention<'a> {
-    /// For one query or one round of maintenance.
+    /// Creates a view for one query or one round of maintenance.
     #[must_use]
     pub fn new(state: &'a State, now: Millis) -> Self {
         Self {
@@ -187,7 +187,7 @@ impl<'a> Retention<'a> {
             Record::<Group>::get(self.state, &source.group)
                 .filter(|group| group.data.id == source.group_id)
                 .map(|group| group.data.oldest_ms(self.now))
-                // Its retention is unknown, so nothing may be deleted.
+                // An unreadable group has an unknown retention, so none of its events may be deleted.
                 .or_else(|| is_unreadable::<Group>(self.state, &key).then_some(0))
         };
         let oldest_ms = (*self

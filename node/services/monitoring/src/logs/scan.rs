@@ -6,10 +6,11 @@ use quorate_proto::monitoring::node_request::Kind as Ask;
 use quorate_proto::monitoring::{EventKey, LogPage, LogQuery, Positions, Source};
 use quorate_services_base::monitoring::Monitoring;
 
-/// Reads up to `query.until`, or else up to where each source ends now; the page's `ends` say which.
+/// Reads up to `query.until` if it is set, and otherwise up to each source's current end. The page's `ends` has the positions
+/// that were used.
 ///
-/// Nodes scan at different moments, so a single pass could see a block and miss the one before it. Every block but the last before an end that
-/// any node has reported is on two nodes by the time of the second pass.
+/// Without `query.until`, the scan makes two passes. Nodes scan at different moments, so a single pass could see a block and miss the previous block.
+/// The first pass finds the ends. By the second pass, every block before an end, except the last block, is stored on two nodes.
 ///
 /// With `warnings`, nodes that are missing are noted there instead of failing the read.
 pub(super) async fn scan(
@@ -75,7 +76,7 @@ async fn pass(
     ))
 }
 
-/// The page of a pass up to `until`. A block that only a node which has since died had received is left to a later read.
+/// Completes the page of a pass up to `until`. If the only node that received a block has since died, that block is left to a later read.
 fn within(mut until: Option<Positions>, mut ended: Vec<u64>, page: LogPage) -> LogPage {
     let held = page.ends.clone().unwrap_or_default().ends;
     for (source, end) in until.iter_mut().flat_map(|until| &mut until.ends) {
@@ -92,7 +93,7 @@ fn within(mut until: Option<Positions>, mut ended: Vec<u64>, page: LogPage) -> L
     }
 }
 
-/// Like [`scan`], but goes on where a node ended its page for lack of time, up to `rounds` times.
+/// Like [`scan`], but continues up to `rounds` times if a node ran out of time before its page was full.
 pub(super) async fn scan_until_full(
     nodes: &dyn Monitoring,
     query: &LogQuery,

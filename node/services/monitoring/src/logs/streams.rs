@@ -17,9 +17,9 @@ use super::groups::PAGE_DEFAULT;
 use super::rows::{self, DAY_MS, Group, Stream};
 use super::types::*;
 
-/// Rows of one group, including those of deleted streams.
+/// The maximum number of stream rows in a group, including the rows of deleted streams.
 const STREAMS_MAX: usize = 10_000;
-/// Nodes delete a stream's events within a minute. The row stays this long for a node that is down.
+/// How long a deleted stream's row is kept. Running nodes delete its events within a minute, but a node may be down.
 const TOMBSTONE_MS: u64 = 30 * DAY_MS as u64;
 
 /// The row of the request's stream, or a new one. The request fails if the group changes meanwhile.
@@ -33,7 +33,8 @@ fn row(
     let key = group
         .key
         .part(request.log_stream_name.required("logStreamName")?);
-    // Log routers create a stream for each task. The oldest keeps its events, and has to be created again to take more.
+    // Log routers create a stream for each task, so evict the oldest row. That stream keeps its events, but must be created again
+    // before it accepts more.
     let mut forget_oldest = || {
         let created = cx
             .state
@@ -93,7 +94,7 @@ pub(super) fn delete(
     Ok(Empty {})
 }
 
-/// By name, each stream's creation time and what the stores hold of it.
+/// Lists streams by name, each with its creation time and its summary from the log stores.
 pub(super) async fn list(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,

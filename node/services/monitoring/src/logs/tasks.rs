@@ -1,7 +1,8 @@
-//! ReadTaskLogs, Quorate's own operation: the output of a service's tasks or of one task, in whichever groups it is.
+//! ReadTaskLogs, a Quorate extension: reads the output of a service or of one task, across all log groups.
 //!
-//! A caller follows by sending each response's token again. A round pages, in time order, through the events between two snapshots of the
-//! sources' positions, and the next round begins where it ended. An event that arrives late is therefore neither missed nor repeated.
+//! To follow the output, a caller sends each response's token with its next request. A *round* returns, in time order, the events
+//! between two snapshots of the sources' positions. The next round starts at the second snapshot, so an event that arrives late
+//! is neither missed nor repeated.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,7 +21,8 @@ use serde::Deserialize;
 
 use super::scan::{scan_until_full, source_of};
 
-/// Each searches for about a second. A token cannot continue a search for the newest events.
+/// The maximum number of scans for `tail`, each of about a second. They run in one call, because a token cannot resume a search
+/// for the newest events.
 const TAIL_ROUNDS_MAX: usize = 10;
 /// The token has two positions for each container, and has to fit into a request.
 const CONTAINERS_MAX: usize = 15_000;
@@ -30,18 +32,18 @@ const CONTAINERS_MAX: usize = 15_000;
 struct Request {
     cluster: Option<String>,
     service: String,
-    /// An id, or the start of one.
+    /// A task id, or a prefix of an id.
     task: String,
     container: String,
-    /// Unix milliseconds.
+    /// The start of the period, in Unix milliseconds.
     start_time: i64,
-    /// The same, inclusive.
+    /// The inclusive end of the period, in Unix milliseconds.
     end_time: Option<i64>,
     /// Begin with this many of the newest events.
     tail: Option<u32>,
     /// A regular expression.
     grep: String,
-    /// Go on with a warning while too many nodes are down. Lines that only they have are skipped for good.
+    /// If too many nodes are down, continue with a warning. Lines that only those nodes have are permanently skipped.
     accepts_partial: bool,
     next_token: Option<String>,
 }

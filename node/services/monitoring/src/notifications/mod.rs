@@ -6,7 +6,8 @@
 //! the attention list --> alerts --------+
 //! ```
 //!
-//! A delivery is deleted only after its recipient has answered, so a new leader may repeat one and loses none.
+//! Delivery is at least once. A delivery is deleted only after its recipient has responded, so a new leader may repeat it but
+//! never loses it.
 
 pub mod outgoing;
 pub mod queue;

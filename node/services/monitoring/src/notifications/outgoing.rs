@@ -1,4 +1,4 @@
-//! Turns a delivery into an HTTP request or an e-mail, in SNS's format if it is a topic's. Pure.
+//! Turns a delivery into an HTTP request or an e-mail. A topic's messages use SNS's format. The module does no I/O.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,7 +18,7 @@ use super::recipients::{HEARTBEAT, Protocol, Recipient, parse_url, split_login};
 use super::settings::{MailServer, Settings};
 use super::signing::SigningKey;
 
-/// Those that a message has are signed, in this order.
+/// The fields that are signed if the message has them, in signing order.
 const SIGNED: [&str; 8] = [
     "Message",
     "MessageId",
@@ -30,7 +30,7 @@ const SIGNED: [&str; 8] = [
     "Type",
 ];
 
-/// All that one attempt needs of the state. Signing takes milliseconds, so it is left to [`Self::render`].
+/// Everything that one delivery attempt needs from the state. Signing takes milliseconds, so it is left to [`Self::render`].
 pub struct Outgoing {
     /// The id of the delivery.
     pub id: String,
@@ -44,30 +44,30 @@ pub struct Outgoing {
     signing: (String, Vec<u8>),
 }
 
-/// What is sent.
+/// A message that is ready to send.
 pub enum Rendered {
-    /// Its extensions have the [`Guard`], if that applies.
+    /// An HTTP request. If the [`Guard`] applies, it is in the request's extensions.
     Http(http::Request<Bytes>),
-    /// In plain text.
+    /// A plain-text e-mail.
     Mail(Mail),
 }
 
 /// One e-mail.
 pub struct Mail {
-    /// With the sender.
+    /// The mail server and the sender's address.
     pub server: MailServer,
-    /// The same for each attempt, so that a mailbox can drop a duplicate.
+    /// The message id. It is the same for each attempt, so that a mailbox can drop duplicates.
     pub id: String,
-    /// An address.
+    /// The recipient's address.
     pub to: String,
-    /// One line.
+    /// The subject, on one line.
     pub subject: String,
     /// Its text.
     pub body: String,
 }
 
 impl Outgoing {
-    /// `None` while the signing key is missing.
+    /// Collects the data for a delivery. Returns `None` while the signing key does not exist yet.
     pub fn of(
         cx: &Context<'_>,
         delivery: &Record<Delivery>,
@@ -102,7 +102,7 @@ impl Outgoing {
         }))
     }
 
-    /// The error is a reason for the operator.
+    /// Formats and signs the message. The error is a message for the operator.
     pub fn render(mut self) -> Result<Rendered, String> {
         let Some(server) = self.mail_server.take() else {
             return self.request().map(Rendered::Http);
@@ -217,7 +217,7 @@ impl Outgoing {
                 .header(CONTENT_TYPE, "application/json")
                 .body(self.text().to_owned().into())
         } else {
-            // Receivers match on the agent's name.
+            // Receivers match on the `User-Agent` header.
             head = head
                 .header(USER_AGENT, "Amazon Simple Notification Service Agent")
                 .header(
@@ -248,7 +248,7 @@ impl Outgoing {
     }
 }
 
-/// The one member of a delivery policy that is applied.
+/// The content type from a delivery policy. No other member of the policy is applied.
 pub(crate) fn content_type(
     attributes: &std::collections::BTreeMap<String, String>,
     pointer: &str,

@@ -1,4 +1,4 @@
-//! The rows of messages that wait. A message is stored once, and each of its deliveries refers to it.
+//! The queue of undelivered messages. A message is stored once, and each of its deliveries refers to it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::recipients::Recipient;
 
-/// Its id is the `MessageId`.
+/// A queued message. The row's id is the `MessageId`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Message {
@@ -20,11 +20,11 @@ pub struct Message {
     pub is_confirmation: bool,
     /// `SignatureVersion` 2.
     pub uses_sha256: bool,
-    /// That of its topic.
+    /// The content type that the topic configures.
     pub content_type: Option<String>,
     pub subject: Option<String>,
     pub text: String,
-    /// In place of `text`, by protocol.
+    /// Texts that replace `text` for specific protocols.
     pub texts: BTreeMap<String, String>,
     pub attributes: BTreeMap<String, Attribute>,
 }
@@ -48,14 +48,14 @@ pub struct Attribute {
     pub(crate) value: String,
 }
 
-/// Its id is the recipient's, the table's revision and the message's, with spaces between them.
+/// A pending delivery. The row's id is the recipient's id, the table's revision and the message's id, separated by spaces.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Delivery {
     pub failures: u32,
-    /// By the machine's clock.
+    /// When to retry, by the machine's clock.
     pub retry_at: Millis,
-    /// The recipient failed on this message, and may well take later ones.
+    /// Whether later messages may be sent first. The recipient failed on this message, but may accept others.
     pub can_be_overtaken: bool,
 }
 
@@ -69,7 +69,7 @@ pub fn recipient_of(delivery: &str) -> &str {
     delivery.split(' ').next().unwrap_or_default()
 }
 
-/// The oldest first.
+/// The pending deliveries of a recipient, oldest first.
 #[must_use]
 pub fn waiting<'a>(state: &'a State, recipient: &str) -> Vec<&'a Row> {
     state
@@ -78,7 +78,7 @@ pub fn waiting<'a>(state: &'a State, recipient: &str) -> Vec<&'a Row> {
         .collect()
 }
 
-/// Stores nothing without a recipient.
+/// Queues a message for its recipients. Does nothing if there are no recipients.
 pub fn add(
     cx: &Context<'_>,
     id: &str,
@@ -110,10 +110,10 @@ pub fn add(
     }
 }
 
-/// Of all messages that wait. They are in every node's memory.
+/// The maximum total size of all queued messages, which every node holds in memory.
 const BYTES_MAX: usize = 128 << 20;
 
-/// How much of its limits the queue takes. At 100, `Publish` is refused.
+/// How full the queue is, in percent. At 100, `Publish` is rejected.
 #[must_use]
 pub fn used_percent(state: &State) -> usize {
     let bytes: usize = state

@@ -1,4 +1,4 @@
-//! The RSA key that signs the messages of topics. The leader generates it for the first one.
+//! The RSA key that signs the messages of topics. The leader generates it when the first message needs it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 const ID: &str = "cluster";
 
-/// As with SNS, a subscriber trusts the certificate because of where it gets it.
+/// The signing key and its certificate. As with SNS, a subscriber trusts the certificate because of the URL that serves it.
 #[derive(Serialize, Deserialize)]
 pub struct SigningKey {
     /// In PEM.
@@ -26,13 +26,13 @@ impl Resource for SigningKey {
 }
 
 impl SigningKey {
-    /// `None` until it is generated.
+    /// The stored key, or `None` if it has not been generated yet.
     #[must_use]
     pub fn of(state: &State) -> Option<Self> {
         state.table().read(ID)
     }
 
-    /// The command that stores the first one.
+    /// The command that stores a newly generated key.
     #[must_use]
     pub fn store(cx: &Context<'_>, key: &PrivateKey) -> Command {
         let mut changes = Changes::default();

@@ -23,7 +23,7 @@ const CLOUDWATCH: &str = "cloudwatch.amazonaws.com";
 /// SNS's limits. The first is for the text and the attributes together.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 pub(crate) const SUBJECT_CHARS_MAX: usize = 100;
-/// With JSON's escapes.
+/// The maximum size of a stored message, including JSON escapes.
 const STORED_BYTES_MAX: usize = 640 << 10;
 
 pub(super) fn message(
@@ -49,7 +49,7 @@ pub(super) fn message(
     }
 }
 
-/// Queues it for the confirmed subscriptions whose filter it passes, and returns its id.
+/// Queues a message for each confirmed subscription whose filter it passes. Returns the message's id.
 fn fan_out(
     cx: &Context<'_>,
     topic: &Record<Topic>,
@@ -89,7 +89,7 @@ fn fan_out(
     id
 }
 
-/// What a filter sees of an attribute. `None` for bytes, and for a value that is not of its type.
+/// An attribute's value for filtering. `None` for a binary value, and for a value that does not match its declared type.
 fn filtered_value(Attribute { r#type, value }: &Attribute) -> Option<Value> {
     match r#type.split('.').next()? {
         _ if r#type == "String.Array" => serde_json::from_str(value).ok().filter(Value::is_array),
@@ -232,7 +232,7 @@ fn check_service(
     ))
 }
 
-/// `texts` are the JSON, and the text for e-mail.
+/// Publishes an alarm's notification. `texts` has the JSON form and the text for e-mail.
 pub(crate) fn for_alarm(
     cx: &Context<'_>,
     (alarm_arn, topic_arn): (&str, &str),
@@ -254,7 +254,8 @@ pub(crate) fn for_alarm(
     Ok(())
 }
 
-/// As the target's role if it has one, and else as its service. Returns the message's id.
+/// Publishes for a schedule or a rule, as the target's role if it has one, and otherwise as the service principal. Returns the
+/// message's id.
 pub fn for_run(
     cx: &Context<'_>,
     invocation: &Invocation,

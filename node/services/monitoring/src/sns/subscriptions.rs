@@ -16,10 +16,10 @@ use super::topics::{self, ATTRIBUTES_BYTES_MAX, arn_of, invalid};
 use super::types::*;
 use crate::notifications::queue::{self, Message};
 
-/// Of one topic. A message's deliveries have to fit one log entry.
+/// The maximum number of subscriptions of a topic. All deliveries of a message must fit into one log entry.
 const SUBSCRIPTIONS_MAX: usize = 100;
 const PENDING_MS: u64 = 2 * 86_400_000;
-/// The leader matches each message against each policy.
+/// Limits a filter policy's size, because the leader matches each message against each policy.
 const FILTER_BYTES_MAX: usize = 4096;
 
 fn find(cx: &Context<'_>, arn: &str) -> Result<Record<Recipient>, Exception> {
@@ -31,7 +31,7 @@ fn find(cx: &Context<'_>, arn: &str) -> Result<Record<Recipient>, Exception> {
         .ok_or_else(|| error("NotFoundException", "Subscription does not exist"))
 }
 
-/// An empty value removes it.
+/// Sets a subscription attribute. An empty value removes the attribute.
 fn set(recipient: &mut Recipient, name: &str, given: &str) -> Result<(), Exception> {
     let value = if name == "RawMessageDelivery" {
         given.to_ascii_lowercase()
@@ -93,7 +93,7 @@ fn check_scope(recipient: &Recipient) -> Result<(), Exception> {
     Ok(())
 }
 
-/// A repeated call sends the confirmation again.
+/// Handles Subscribe. A repeated call sends the confirmation again.
 pub(super) fn create(
     cx: &Context<'_>,
     request: SubscribeInput,
@@ -153,7 +153,7 @@ pub(super) fn create(
     let is_pending = record.data.subscription.is_pending;
     if is_pending {
         record.expires_at = Some(cx.now.plus_ms(PENDING_MS));
-        // Writing the topic orders concurrent calls.
+        // Writing the topic serializes concurrent calls.
         changes.put(&topic);
         changes.put(&record);
         queue_confirmation(cx, &topic, &request.topic_arn, &record, changes);
@@ -191,7 +191,7 @@ fn queue_confirmation(
     );
 }
 
-/// The error does not say whether the topic exists.
+/// Finds the subscription with this token. The error does not reveal whether the topic exists.
 fn with_token(
     cx: &Context<'_>,
     topic_arn: &str,
@@ -237,7 +237,7 @@ pub struct Link {
     token: String,
 }
 
-/// FollowSubscriptionLink.
+/// Handles FollowSubscriptionLink.
 pub fn follow_link(
     cx: &Context<'_>,
     Link {
@@ -282,7 +282,7 @@ pub(super) fn delete(
     Ok(Empty {})
 }
 
-/// SNS hides a URL's password.
+/// Renders a subscription. As in SNS, a password in its URL is hidden.
 fn shown(cx: &Context<'_>, record: &Record<Recipient>) -> Result<Subscription, Exception> {
     let (mut endpoint, own) = (record.endpoint(cx)?, &record.data.subscription);
     if let Some(url) = parse_url(&endpoint)
@@ -306,7 +306,7 @@ fn shown(cx: &Context<'_>, record: &Record<Recipient>) -> Result<Subscription, E
     })
 }
 
-/// All, or those of a topic.
+/// Lists all subscriptions, or the subscriptions of one topic.
 pub(super) fn list(
     cx: &Context<'_>,
     request: ListSubscriptionsByTopicInput,

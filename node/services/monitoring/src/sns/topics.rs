@@ -22,7 +22,7 @@ use super::types::*;
 
 pub(super) const ATTRIBUTES_BYTES_MAX: usize = 48 << 10;
 
-/// Its id is its name.
+/// A stored topic. The row's id is its name.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Topic {
     pub(super) attributes: BTreeMap<String, String>,
@@ -60,10 +60,10 @@ pub(super) fn find_tagged(
         .map_err(|why| error("ResourceNotFoundException", why.message()))
 }
 
-/// Methods of the stored row. `Record` belongs to another crate.
+/// Methods of the stored row. They are in an extension trait, because `Record` belongs to another crate.
 pub(super) trait TopicRecord: Sized {
     fn subscriptions(&self, cx: &Context<'_>) -> Vec<Record<Recipient>>;
-    /// The default lets in the services that set `AWS:SourceOwner`, as CloudWatch does.
+    /// The topic's policy. The default policy allows the services that set `AWS:SourceOwner`, such as CloudWatch.
     fn policy_text(&self, cx: &Context<'_>) -> String;
     fn policy(&self, cx: &Context<'_>) -> Option<Policy>;
 }
@@ -110,7 +110,7 @@ pub(super) fn need(cx: &Context<'_>, action: String, arn: &str) -> Need {
     }
 }
 
-/// A subscription stands for its topic.
+/// The permissions that a call needs. A call on a subscription is authorized on its topic.
 pub(super) fn needs(
     cx: &Context<'_>,
     operation: &Operation,
@@ -125,7 +125,7 @@ pub(super) fn needs(
     vec![need(cx, operation.action(), &arn)]
 }
 
-/// An empty value removes it.
+/// Sets a topic attribute. An empty value removes the attribute.
 fn set(topic: &mut Topic, name: &str, value: &str) -> Result<(), Exception> {
     let is_feedback = [
         "SuccessFeedbackRoleArn",
@@ -180,7 +180,7 @@ pub(super) fn create(
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     {
         return Err(invalid(
-            "Topic Name has up to 256 letters, digits, hyphens and underscores",
+            "Topic Name can have up to 256 letters, digits, hyphens and underscores",
         ));
     }
     topic.tag(pairs(&request.tags))?;

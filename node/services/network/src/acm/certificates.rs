@@ -296,7 +296,7 @@ pub(super) fn get(
     let Certificate {
         issued, failure, ..
     } = requested(cx, &request.certificate_arn)?.data;
-    // ACM's model has no member for the text of an ACME error, so this is where it shows.
+    // ACM's model has no member for the text of an ACME error, so this error message carries it.
     let pending = || {
         error(
             "RequestInProgressException",

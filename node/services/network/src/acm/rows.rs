@@ -11,7 +11,7 @@ use quorate_services_base::records::{Encrypted, Record, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Every ingress instance gets the chain in its table.
+/// Limits a chain's size, because it is sent to every ingress instance.
 const CHAIN_MAX_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,19 +31,19 @@ pub struct Certificate {
     pub(super) created_at_s: f64,
     pub(super) requested: Requested,
     pub issued: Option<Issued>,
-    /// Of the ACME account's key, once an order has begun.
+    /// The thumbprint of the ACME account's key. Set once an order has begun.
     pub thumbprint: String,
-    /// Those of the challenges of the order in progress.
+    /// The challenge tokens of the order in progress.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tokens: Vec<String>,
-    /// The TXT values that the order in progress has added, each after the id of its record set.
+    /// The TXT records that the order in progress has added, as pairs of a record set's id and a value.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) dns_values: Vec<(String, String)>,
-    /// Its last order was by dns-01 and failed, so the next tries http-01 if it can.
+    /// Whether the last order used dns-01 and failed. The next order then tries http-01 if it can.
     pub has_dns_failed: Option<bool>,
-    /// The URL of the directory that asked for a pause, and its end.
+    /// The URL of the ACME directory that imposed a rate limit, and when the limit ends.
     pub rate_limit: Option<(String, quorate_core::Millis)>,
-    /// The one that was requested, unless that is the default.
+    /// The requested key algorithm, or `None` for the default.
     pub key_algorithm: Option<String>,
     /// Why the last order failed.
     pub failure: Option<String>,
@@ -77,7 +77,7 @@ pub struct Issued {
     pub(super) key_algorithm: String,
     pub not_before_s: i64,
     pub not_after_s: i64,
-    /// The number of rotations that the cluster's CA had behind it.
+    /// The generation of the cluster's CA that issued the certificate.
     pub ca_generation: usize,
 }
 
@@ -136,7 +136,7 @@ pub fn install(
 ) -> Result<(), Exception> {
     if chain.len() > CHAIN_MAX_BYTES {
         return Err(invalid(format!(
-            "A certificate with its chain has at most {CHAIN_MAX_BYTES} bytes."
+            "A certificate with its chain can have at most {CHAIN_MAX_BYTES} bytes."
         )));
     }
     let ServerCertificate {
@@ -192,27 +192,27 @@ pub(super) fn find_tagged(
     .key)
 }
 
-/// What a proxy gets of a certificate.
+/// A certificate in the form that proxies receive.
 #[derive(Default)]
 pub struct ProxyCertificate {
     /// Its ARN.
     pub arn: String,
-    /// In lower case.
+    /// The domain names, in lower case.
     pub names: Vec<String>,
-    /// Empty until it is issued.
+    /// The certificate chain. Empty until the certificate is issued.
     pub chain_pem: String,
-    /// Empty without a keychain.
+    /// The private key. Empty if no keychain was given.
     pub key_pem: String,
     /// Set if proxies answer ACME challenges for its names.
     pub acme_thumbprint: String,
-    /// The tokens of those challenges.
+    /// The tokens of the pending ACME challenges.
     pub acme_tokens: Vec<String>,
-    /// In epoch seconds; 0 until it is issued.
+    /// The expiry in epoch seconds, or 0 until the certificate is issued.
     pub not_after_s: i64,
 }
 
 impl ProxyCertificate {
-    /// With a keychain the key is decrypted. A row that cannot be read gives an empty one.
+    /// Reads a certificate's row, and decrypts its key if a keychain is given. An unreadable row gives an empty certificate.
     #[must_use]
     pub fn of(row: &Row, keychain: Option<&Keychain>) -> Self {
         let Some(Certificate {

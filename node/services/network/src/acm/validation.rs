@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::rows::Certificate;
 use super::types::ResourceRecord;
 
-/// It is the same for every certificate, and for a name and its wildcard.
+/// The validation CNAME record of a name. It is the same for every certificate, and for a name and its wildcard.
 pub(super) fn record(name: &str) -> ResourceRecord {
     let name = name.trim_start_matches("*.");
     let digits = hex::encode(Sha256::digest(name));
@@ -23,7 +23,7 @@ pub(super) fn record(name: &str) -> ResourceRecord {
     }
 }
 
-/// The id of the closest public zone, if that has the name's record.
+/// The id of the most specific public zone for the name, if that zone has the name's validation record.
 fn zone_of(state: &State, name: &str) -> Option<String> {
     let (wanted, all) = (
         record(name),
@@ -37,7 +37,7 @@ fn zone_of(state: &State, name: &str) -> Option<String> {
         wanted.name.trim_end_matches('.'),
         "CNAME",
     ))?;
-    // A CNAME gives the challenges to another client.
+    // A CNAME at the challenge name delegates the challenges to another ACME client.
     let challenge = set_id(
         &zone.id,
         &format!("_acme-challenge.{}", name.trim_start_matches("*.")),
@@ -54,7 +54,7 @@ pub fn is_complete(state: &State, names: &[String]) -> bool {
         && names.iter().all(|name| zone_of(state, name).is_some())
 }
 
-/// Replaces the certificate's TXT values with `wanted`, each a name and a value. Those of others stay.
+/// Replaces the certificate's TXT values with `wanted`, which holds pairs of a name and a value. Other TXT values are kept.
 pub fn set_challenges(
     state: &State,
     certificate: &mut Certificate,
@@ -64,7 +64,7 @@ pub fn set_challenges(
     let mut sets = std::collections::BTreeMap::new();
     let old = std::mem::take(&mut certificate.dns_values);
     for (name, value) in wanted {
-        // The names come from the directory.
+        // Check each name, because the names come from the ACME directory.
         let Some(zone) = zone_of(state, &name).filter(|_| {
             certificate
                 .names

@@ -1,4 +1,5 @@
-//! The instances of a service: those of `RegisterInstance`, and the endpoints of the ECS services that name it in `serviceRegistries`.
+//! The instances of a Cloud Map service. They come from `RegisterInstance`, and from the tasks of the ECS services that name it
+//! in `serviceRegistries`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -28,7 +29,7 @@ const ATTRIBUTES_MAX: usize = 35;
 const ATTRIBUTES_MAX_BYTES: usize = 5000;
 const DISCOVERED_DEFAULT: i64 = 100;
 
-/// By id.
+/// All instances of a service, by id.
 pub(super) fn of_service(
     cx: &Context<'_>,
     service: &Record<Service>,
@@ -155,7 +156,7 @@ fn check_attributes(
         .sum();
     if attributes.len() > ATTRIBUTES_MAX || bytes > ATTRIBUTES_MAX_BYTES {
         return Err(invalid(format!(
-            "An instance has at most {ATTRIBUTES_MAX} attributes, of {ATTRIBUTES_MAX_BYTES} characters together."
+            "An instance can have at most {ATTRIBUTES_MAX} attributes, of {ATTRIBUTES_MAX_BYTES} characters together."
         )));
     }
     for (name, value) in attributes {
@@ -279,7 +280,7 @@ pub(super) fn get(
     })
 }
 
-/// Of the instances with these ids, or of all.
+/// One page of the instances with these ids, or of all instances.
 fn page(
     cx: &Context<'_>,
     service: &String,
@@ -321,7 +322,7 @@ pub(super) fn health(
     })
 }
 
-/// In random order, as Cloud Map does, so that clients which take the first spread their load.
+/// Handles DiscoverInstances. As in Cloud Map, the order is random, so clients that take the first instance spread their load.
 pub(super) fn discover(
     cx: &Context<'_>,
     request: DiscoverInstancesRequest,
@@ -348,7 +349,8 @@ pub(super) fn discover(
             .filter(|one| has(one, &request.query_parameters)),
     );
     match request.health_status.given().unwrap_or("HEALTHY") {
-        // Cloud Map ignores the filter for a service without a health check. Here a task's own checks still count, while any passes.
+        // Cloud Map ignores the filter for a service without a health check. Quorate still applies the tasks' own checks, as long
+        // as any task passes.
         "HEALTHY" if service.data.health_check_custom_config.is_none() => {
             prefer(&mut found, |one| one.is_healthy);
         }
@@ -372,7 +374,7 @@ pub(super) fn discover(
     })
 }
 
-/// Keeps only those that pass, unless none does.
+/// Keeps only the instances that pass. If none passes, keeps them all.
 fn prefer(all: &mut Vec<Instance>, passes: impl Fn(&Instance) -> bool) {
     if all.iter().any(&passes) {
         all.retain(passes);

@@ -1,4 +1,5 @@
-//! Namespaces. A name is unique in the deployment, and a private one resolves on every instance, whatever its VPC.
+//! Cloud Map namespaces. A namespace's name is unique in the deployment. A private namespace resolves on every instance,
+//! regardless of its VPC.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
@@ -72,7 +73,7 @@ fn create(
     let name = request.name.required("Name")?;
     if name.starts_with("arn:") || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(invalid(
-            "A namespace's name has only printable ASCII characters and does not start with arn:.",
+            "A namespace's name must have only printable ASCII characters and must not start with arn:.",
         ));
     }
     let mut namespace = rows::create(cx, "ns", &request.tags, |id, arn| Namespace {

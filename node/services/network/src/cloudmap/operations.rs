@@ -1,4 +1,4 @@
-//! Operations. Each has succeeded by the time its id is returned, and is kept for a day.
+//! Cloud Map's asynchronous operations. Here an operation has already succeeded when its id is returned. Its record is kept for a day.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;

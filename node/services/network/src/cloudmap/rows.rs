@@ -1,4 +1,4 @@
-//! Finds Cloud Map's rows by id or ARN, and what its handlers share.
+//! Lookup of Cloud Map's rows by id or ARN, and other helpers for its handlers.
 
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
@@ -15,10 +15,10 @@ use serde_json::{Map, Value};
 
 use super::types::ServiceFilter as Filter;
 
-/// Registered instances of one service.
+/// The maximum number of registered instances in one service.
 const INSTANCES_MAX: usize = 5000;
 
-/// The name of a filter, and the value of a row that it looks at.
+/// A filter's name, and a function that extracts the filtered value from a row.
 pub(super) type FilterSubject<T> = (&'static str, fn(&T) -> Option<&str>);
 
 pub(super) fn invalid(message: impl Into<String>) -> Exception {
@@ -126,11 +126,11 @@ pub fn is_dns_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-/// Labels of letters, digits, `-` and `_`.
+/// Checks that `name` consists of DNS labels with letters, digits, `-` and `_`.
 pub(super) fn check_dns_name(name: &str) -> Result<(), Exception> {
     if !is_dns_name(name) {
         return Err(invalid(format!(
-            "{name:?} is not a DNS name: at most 253 characters, in labels of at most 63 letters, digits, '-' and '_'."
+            "{name:?} is not a DNS name: it can have at most 253 characters, in labels of at most 63 letters, digits, '-' and '_'."
         )));
     }
     Ok(())

@@ -88,7 +88,7 @@ pub(super) fn create(
         }
         None => {
             super::tags::apply(cx, &mut service, changes)?;
-            // Writing the namespace orders concurrent calls, which could use one name.
+            // Writing the namespace serializes concurrent calls, so that two services cannot take the same name.
             changes.put(&namespace);
             changes.put(&service);
         }
@@ -107,7 +107,7 @@ fn validate(
     rows::check_dns_name(name)?;
     if name.len() > NAME_MAX_CHARS {
         return Err(invalid(format!(
-            "A service's name has at most {NAME_MAX_CHARS} characters."
+            "A service's name can have at most {NAME_MAX_CHARS} characters."
         )));
     }
     if request.dns_config.is_some()
@@ -178,7 +178,7 @@ pub(super) fn list(
     })
 }
 
-/// It changes the description and TTLs.
+/// Handles UpdateService, which can change only the description and the TTLs.
 pub(super) fn update(
     cx: &Context<'_>,
     request: UpdateServiceRequest,

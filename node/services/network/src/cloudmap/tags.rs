@@ -51,7 +51,7 @@ fn save(
 
 fn misplaced() -> Exception {
     invalid(format!(
-        "The tag {STABLE_ADDRESS_TAG} is true or false, and is for a service with an A record."
+        "The tag {STABLE_ADDRESS_TAG} must be true or false, and needs a service with an A record."
     ))
 }
 

@@ -1,4 +1,4 @@
-//! Network ACLs. They are records: no entry affects any packet.
+//! Network ACLs. They are only stored, and filter no packets.
 
 use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
@@ -16,7 +16,7 @@ use super::types::*;
 
 /// The number of the last entry, which denies everything and cannot be changed.
 const FINAL_RULE: i64 = 32767;
-/// EC2's greatest quota, for both directions together.
+/// EC2's highest quota of entries in an ACL, for both directions together.
 const ENTRIES_MAX: usize = 160;
 
 type Acl = Record<NetworkAcl>;
@@ -116,7 +116,7 @@ pub(super) fn delete(
     ACL.delete(cx, &acl, changes)
 }
 
-/// A subnet's association keeps its id.
+/// Moves a subnet to another ACL. The association keeps its id.
 pub(super) fn replace_association(
     cx: &Context<'_>,
     request: ReplaceNetworkAclAssociationRequest,
@@ -172,7 +172,7 @@ pub(super) fn describe(
     })
 }
 
-/// The ACL without the entry, which must exist or must not.
+/// Returns the ACL without the given entry. Fails if the entry is unexpectedly present or absent.
 fn without_entry(
     cx: &Context<'_>,
     id: &String,

@@ -1,4 +1,4 @@
-//! VPC endpoints. They are records: tasks reach services through their machine.
+//! VPC endpoints. They are only stored: tasks reach services through their machine.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_list;
@@ -15,7 +15,7 @@ use super::types::*;
 const BYTES_MAX: usize = 32 << 10;
 const DELETED_MAX: usize = 25;
 const FULL_ACCESS: &str = r#"{"Version":"2008-10-17","Statement":[{"Effect":"Allow","Principal":"*","Action":"*","Resource":"*"}]}"#;
-/// These have gateway endpoints beside interface endpoints.
+/// The services that have gateway endpoints as well as interface endpoints.
 const GATEWAY_SERVICES: [&str; 2] = ["dynamodb", "s3"];
 
 pub(super) fn create(
@@ -177,7 +177,7 @@ pub(super) fn delete(
     Ok(Default::default())
 }
 
-/// An endpoint can be stored for any service, so each one that is named exists.
+/// Reports every requested service as existing, because an endpoint can be stored for any service.
 pub(super) fn describe_services(
     cx: &Context<'_>,
     request: DescribeVpcEndpointServicesRequest,

@@ -1,4 +1,5 @@
-//! The filters of Describe calls. All must pass, each with any of its values; `*` and `?` are wildcards.
+//! The filters of EC2's Describe calls. An item must pass every filter, and passes a filter if any of its values matches. `*` and
+//! `?` are wildcards.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{check_at_most, check_length};
@@ -14,7 +15,7 @@ const FILTERS_MAX: usize = 50;
 const VALUES_MAX: usize = 200;
 const VALUE_MAX_CHARS: usize = 255;
 
-/// The name of each filter, and the path of the members that it looks at. A path runs through lists.
+/// Each filter's name, and the path of the members that it tests. Where a path meets a list, it continues into every item.
 pub(super) type Paths = &'static [(&'static str, &'static str)];
 
 enum Subject {

@@ -1,4 +1,4 @@
-//! Flow logs. They are records: no traffic is logged.
+//! Flow logs. They are only stored, and no traffic is logged.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_list;
@@ -12,7 +12,7 @@ use super::resource::{Described, FLOW_LOG, SUBNET, VPC};
 use super::types::*;
 
 const BYTES_MAX: usize = 8 << 10;
-/// Of one request.
+/// The maximum number of ids in one request.
 const IDS_MAX: usize = 25;
 
 pub(super) fn create(
@@ -71,7 +71,7 @@ pub(super) fn create(
     })
 }
 
-/// EC2 passes over an id that does not exist.
+/// Handles DescribeFlowLogs. As in EC2, unknown ids are ignored.
 pub(super) fn describe(
     cx: &Context<'_>,
     mut request: DescribeFlowLogsRequest,

@@ -1,4 +1,4 @@
-//! Internet gateways, NAT gateways and elastic addresses. They are records: tasks reach other networks through their machine either way.
+//! Internet gateways, NAT gateways and elastic addresses. They are only stored: tasks always reach other networks through their machine.
 
 use std::net::Ipv4Addr;
 
@@ -232,7 +232,8 @@ pub(super) fn delete_nat(
     })
 }
 
-/// None can be created, so none passes a filter. The CDK asks for them when it looks up a VPC.
+/// Handles DescribeVpnGateways, which the CDK calls when it looks up a VPC. The list is always empty, because VPN gateways cannot
+/// be created.
 pub(super) fn describe_vpn(
     _: &Context<'_>,
     request: DescribeVpnGatewaysRequest,
@@ -252,7 +253,7 @@ pub(super) fn allocate_address(
     request: AllocateAddressRequest,
     changes: &mut Changes,
 ) -> Result<Address, Exception> {
-    // EC2 also answers `vpc` to either domain.
+    // Like EC2, return the domain `vpc` whichever domain was requested.
     let _ = request.domain;
     let (taken, [a, b, c]) = (
         Vec::from_iter(ADDRESS.all(cx).map(|one| one.data.public_ip)),
@@ -338,7 +339,7 @@ pub(super) fn describe_address_attribute(
     })
 }
 
-/// Only NAT gateways hold addresses, and EC2 refuses to take one from them.
+/// Always fails: only NAT gateways hold addresses, and EC2 does not disassociate an address from a NAT gateway.
 pub(super) fn disassociate_address(
     cx: &Context<'_>,
     request: DisassociateAddressRequest,
@@ -368,7 +369,7 @@ pub(super) fn release_address(
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let address = ADDRESS.named(cx, &request.allocation_id)?;
-    // The allocation's id identifies it.
+    // The allocation id alone identifies the address.
     let _ = request.network_border_group;
     if association_id(cx, &address).is_some() {
         return Err(error(

@@ -31,7 +31,7 @@ pub(super) struct DescribedGroup {
     group: Described<SecurityGroup>,
 }
 
-/// Refuses a name or description that EC2 refuses.
+/// Rejects a name or description that EC2 refuses.
 pub(super) fn check_text(what: &str, text: &str) -> Result<(), Exception> {
     let is_allowed =
         |letter: char| letter.is_ascii_alphanumeric() || ". _-:/()#,@[]+=&;{}!$*".contains(letter);
@@ -116,7 +116,7 @@ pub(super) fn create(
     let group = GROUP.create(cx, &request.tag_specifications, &[&vpc.key], |id| {
         new_group(id, &vpc.data, name, description)
     })?;
-    // Writing the VPC orders concurrent calls, which could use one name.
+    // Writing the VPC serializes concurrent calls, so that two groups cannot take the same name.
     changes.put(&vpc);
     put_new(cx, &group, changes);
     Ok(CreateSecurityGroupResult {

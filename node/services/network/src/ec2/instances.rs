@@ -1,4 +1,5 @@
-//! DescribeInstances: container instances as the machines that they are. Clients that discover tasks (Traefik, Prometheus) ask it for addresses.
+//! DescribeInstances: lists container instances as EC2 instances. Clients that discover tasks, such as Traefik and Prometheus,
+//! call it to get addresses.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::Paging;

@@ -20,7 +20,7 @@ const FILTERS: Paths = &[
     ("attachment.instance-owner-id", "Attachment.InstanceOwnerId"), ("attachment.status", "Attachment.Status"),
 ];
 
-/// A live task whose network passes the test, as a message names it.
+/// Finds a live task whose network satisfies `uses`, and returns its name for an error message.
 pub(super) fn user(cx: &Context<'_>, uses: impl Fn(&TaskNetwork) -> bool) -> Option<String> {
     let mut live = cx.state.tasks().filter(|task| task.holds_resources());
     live.find(|task| task.network.as_deref().is_some_and(&uses))
@@ -32,7 +32,7 @@ pub(super) fn describe(
     request: DescribeNetworkInterfacesRequest,
     paging: &Paging,
 ) -> Result<DescribeNetworkInterfacesResult, Exception> {
-    // None is hidden.
+    // No interfaces are hidden, so this option changes nothing.
     let _ = request.include_managed_resources;
     let ids = request.network_interface_ids;
     let live = cx

@@ -1,4 +1,4 @@
-//! IPv6 blocks and egress-only gateways. They are records: tasks have no IPv6 address.
+//! IPv6 blocks and egress-only gateways. They are only stored: tasks have no IPv6 address.
 
 use std::net::Ipv6Addr;
 
@@ -28,7 +28,7 @@ fn add(
     if !set.is_empty() {
         return Err(error(
             "CidrLimitExceeded",
-            "A VPC or a subnet can have one IPv6 block.",
+            "A VPC or a subnet can have only one IPv6 block.",
         ));
     }
     set.push(Ipv6Association {
@@ -41,7 +41,7 @@ fn add(
     Ok(())
 }
 
-/// The block is from the range for documentation (RFC 3849).
+/// Adds a block to a VPC, from the range that is reserved for documentation (RFC 3849).
 pub(super) fn add_to_vpc(
     cx: &Context<'_>,
     vpc: &mut Vpc,
@@ -250,7 +250,7 @@ pub(super) fn create_gateway(
     })
 }
 
-/// EC2 passes over an id that does not exist.
+/// Describes egress-only gateways. As in EC2, unknown ids are ignored.
 pub(super) fn describe_gateways(
     cx: &Context<'_>,
     request: DescribeEgressOnlyInternetGatewaysRequest,

@@ -28,9 +28,10 @@ use quorate_services_base::typed::operation;
 const NAME: &str = "ec2";
 const SINCE: StateVersion = StateVersion::NETWORK;
 
-const NOT_ROUTED: &str = "Tasks reach other networks through their machine.";
-const NOT_FILTERED: &str = "It filters no packet. Use security groups.";
-const NOMINAL: &str = "Its range selects tasks in security group rules. Tasks get their addresses from their instance.";
+const NOT_ROUTED: &str =
+    "Routing is not affected. Tasks reach other networks through their machine.";
+const NOT_FILTERED: &str = "Network ACLs do not filter traffic. Use security groups instead.";
+const NOMINAL: &str = "The address range only selects tasks in security group rules. Tasks get their addresses from their instance.";
 const NO_IPV6: &str = "Tasks get no IPv6 address.";
 
 #[rustfmt::skip]

@@ -15,7 +15,7 @@ use quorate_services_base::request::{Given as _, error};
 use super::resource::{Described, GROUP, PREFIX_LIST, RULE, parse_cidr, parse_cidr6};
 use super::types::*;
 
-/// Of one list, and of all lists in the rules of one group. Each becomes a firewall rule.
+/// The maximum number of entries in one list, and in all lists that one group's rules use. Each entry becomes a firewall rule.
 const ENTRIES_MAX: i64 = 1000;
 const REQUEST_ENTRIES_MAX: usize = 100;
 const TEXT_MAX_CHARS: usize = 255;
@@ -35,7 +35,7 @@ fn new_list(cx: &Context<'_>, id: String, prefix_list_name: String) -> PrefixLis
     }
 }
 
-/// The lists of AWS that stacks look up. They are empty, so a rule with one allows nothing.
+/// Creates the AWS-managed lists that infrastructure stacks look up. They are empty, so a rule that uses such a list allows nothing.
 pub fn put_defaults(cx: &Context<'_>, changes: &mut Changes) {
     let region = &cx.arn_scope.region;
     for service in [
@@ -54,7 +54,8 @@ pub(super) fn peer(cx: &Context<'_>, id: &Option<String>) -> Result<Peer, Except
     Ok(Peer::PrefixListId(PREFIX_LIST.named(cx, id)?.key.id))
 }
 
-/// As in EC2, a list counts with its `MaxEntries`. `changed` is not stored yet.
+/// Checks the total size of the lists in a group's rules. As in EC2, a list's size is its `MaxEntries`. `changed` is a list that
+/// is not stored yet.
 pub(super) fn check_weight(
     cx: &Context<'_>,
     rules: &[Record<SecurityGroupRule>],
@@ -155,7 +156,7 @@ fn own(cx: &Context<'_>, id: &String) -> Result<Record<PrefixList>, Exception> {
         .ok_or_else(|| {
             error(
                 "UnsupportedOperation",
-                "A prefix list of AWS cannot be changed.",
+                "An AWS-managed prefix list cannot be changed.",
             )
         })
 }
@@ -218,7 +219,7 @@ pub(super) fn delete(
     })
 }
 
-/// DescribePrefixLists has only those of AWS.
+/// Describes prefix lists. DescribePrefixLists returns only the AWS-managed lists.
 pub(super) fn describe(
     cx: &Context<'_>,
     mut request: DescribeManagedPrefixListsRequest,

@@ -22,10 +22,10 @@ use serde::Serialize;
 use super::filter::{Filters, Paths};
 use super::types::{Filter, TagSpecification};
 
-/// What holds for a type of resource whatever its row's type is.
+/// The properties of a resource type that do not depend on its Rust type.
 #[derive(Clone, Copy)]
 pub(super) struct Kind {
-    /// `ec2:` and its name in ARNs and tag specifications.
+    /// The row kind: `ec2:`, followed by the type's name in ARNs and tag specifications.
     pub(super) kind: &'static str,
     pub(super) prefix: &'static str,
     pub(super) not_found: &'static str,
@@ -34,9 +34,9 @@ pub(super) struct Kind {
 /// A type of resource.
 pub(super) struct Ec2Type<T> {
     pub(super) of: Kind,
-    /// The member by which requests name one.
+    /// The request member that holds the resource's id.
     id_member: &'static str,
-    /// Beside those on tags.
+    /// The supported filters, in addition to the filters on tags.
     pub(super) filters: Paths,
     row: PhantomData<T>,
 }
@@ -135,7 +135,7 @@ impl<T> From<Record<T>> for Described<T> {
 }
 
 impl Kind {
-    /// An id says what type its resource is.
+    /// Determines a resource's type from the prefix of its id.
     pub(super) fn of_id(id: &str) -> Option<Self> {
         STORED
             .into_iter()
@@ -184,7 +184,7 @@ impl<T: Resource> Ec2Type<T> {
         Record::try_at(cx.state, &RowKey::new(T::KIND, id))?.ok_or_else(|| self.of.missing(id))
     }
 
-    /// The one that a member of the request names.
+    /// Finds the resource whose id a request member holds.
     pub(super) fn named(&self, cx: &Context<'_>, id: &impl Given) -> Result<Record<T>, Exception> {
         self.get(cx, id.required(self.id_member)?)
     }
@@ -193,7 +193,7 @@ impl<T: Resource> Ec2Type<T> {
         Record::list(cx.state, "")
     }
 
-    /// Those that refer to `owner`.
+    /// The resources of this type that refer to `owner`.
     pub(super) fn of_owner<'a>(
         &self,
         cx: &Context<'a>,
@@ -226,7 +226,7 @@ impl<T: Resource> Ec2Type<T> {
         self.create_once(cx, (None, tags), owners, data)
     }
 
-    /// The same for a call with a `ClientToken`: a repeated one gets the record of the first.
+    /// Like [`Self::create`], for a call with a `ClientToken`. A repeated call returns the first call's record.
     pub(super) fn create_once(
         &self,
         cx: &Context<'_>,
@@ -332,7 +332,7 @@ impl<T: Resource> Ec2Type<T> {
     }
 }
 
-/// The page of the items that pass the filters. They come in the order of their keys. Without `MaxResults` there is one page.
+/// One page of the items that pass the filters. The items must be sorted by key. Without `MaxResults`, the page has all items.
 pub(super) fn page<D: Serialize>(
     filters: &Filters,
     paging: &Paging,
@@ -362,7 +362,7 @@ pub(super) fn page<D: Serialize>(
     })
 }
 
-/// Host bits are cleared, as EC2 does.
+/// Parses a CIDR block and clears its host bits, as EC2 does.
 pub(super) fn parse_cidr(parameter: &str, given: &str) -> Result<Ipv4Net, Exception> {
     let parsed = given.parse::<Ipv4Net>().map(|cidr| cidr.trunc());
     parsed.map_err(|_| {
@@ -377,7 +377,7 @@ pub(super) fn parse_cidr6(given: &str) -> Result<Ipv6Net, Exception> {
     parsed.map_err(|_| Exception::invalid_parameter(format!("CIDR block {given} is malformed")))
 }
 
-/// The id of a VPC's or subnet's only association of a kind. It ends as its owner's id does.
+/// The id of a VPC's or subnet's only association of a kind. It has the same suffix as the owner's id.
 pub(super) fn association_id(prefix: &str, owner: &str) -> String {
     format!("{prefix}-{}", owner.rsplit('-').next().unwrap_or_default())
 }

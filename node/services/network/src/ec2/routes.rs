@@ -1,4 +1,4 @@
-//! Route tables. They are records: no route affects any packet.
+//! Route tables. They are only stored, and do not affect routing.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
@@ -16,7 +16,7 @@ use super::resource::{
 };
 use super::types::*;
 
-/// EC2's quota.
+/// EC2's quota of routes in one table.
 const ROUTES_MAX: usize = 500;
 /// The gateway of a VPC's own range.
 const LOCAL: &str = "local";
@@ -54,7 +54,7 @@ pub(super) fn main_table(cx: &Context<'_>, vpc: &Record<Vpc>) -> Table {
     table
 }
 
-/// Without a subnet it makes the table the main one. Returns the association's id.
+/// Associates the table with a subnet, or makes it the main table if there is no subnet. Returns the association's id.
 fn add_association(cx: &Context<'_>, table: &mut RouteTable, subnet_id: Option<String>) -> String {
     let id = derived_id("rtbassoc", cx.request);
     table.associations.push(RouteTableAssociation {
@@ -305,7 +305,7 @@ pub(super) fn associate(
         }
         None => add_association(cx, &mut table.data, request.subnet_id),
     };
-    // Writing the subnet orders concurrent calls for it.
+    // Writing the subnet serializes concurrent calls for that subnet.
     changes.put(&subnet);
     changes.put(&table);
     Ok(AssociateRouteTableResult {
@@ -314,7 +314,7 @@ pub(super) fn associate(
     })
 }
 
-/// The table that has an association, without it; and the association.
+/// Removes an association from its route table, and returns both.
 fn without_association(
     cx: &Context<'_>,
     id: &str,

@@ -1,4 +1,4 @@
-//! The rules of security groups. Every change also writes the group, which orders concurrent calls for it.
+//! The rules of security groups. Every change also writes the group's row, which serializes concurrent calls for that group.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_at_most;
@@ -16,7 +16,7 @@ use super::prefix_lists;
 use super::resource::{Described, GROUP, PREFIX_LIST, RULE, parse_cidr, parse_cidr6};
 use super::types::{CreateRouteResult as Succeeded, *};
 
-/// In each direction. EC2's default quota is 60.
+/// The maximum number of a group's rules in each direction. EC2's default quota is 60.
 const RULES_MAX: usize = 200;
 const PROTOCOLS: [(&str, &str); 5] = [
     ("all", "-1"),

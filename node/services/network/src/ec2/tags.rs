@@ -13,7 +13,7 @@ use super::filter::{Filters, Paths};
 use super::resource::{Kind, STORED, page};
 use super::types::*;
 
-/// Each resource is written whole, and they have to fit one log entry.
+/// Limits the resources in one call, because each is rewritten in full, and all must fit into one log entry.
 const RESOURCES_MAX: usize = 20;
 const FILTERS: Paths = &[
     ("key", "Key"),
@@ -49,7 +49,7 @@ pub(super) fn create(
     })
 }
 
-/// Without tags it deletes all. A tag with a value is deleted only if it has that value.
+/// Handles DeleteTags. A request without tags deletes all tags. A tag that is given with a value is deleted only if it has that value.
 pub(super) fn delete(
     cx: &Context<'_>,
     request: DeleteTagsRequest,

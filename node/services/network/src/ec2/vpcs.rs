@@ -58,7 +58,8 @@ pub(super) fn create(
     Ok(CreateVpcResult { vpc: vpc.into() })
 }
 
-/// The first call returns the one that the cluster made by itself, for scripts that expect none.
+/// Handles CreateDefaultVpc. The first call returns the automatically created VPC instead of failing, for scripts that expect no
+/// default VPC.
 pub(super) fn create_default(
     cx: &Context<'_>,
     _: CreateDefaultVpcRequest,
@@ -77,7 +78,7 @@ pub(super) fn create_default(
     Ok(CreateVpcResult { vpc: vpc.into() })
 }
 
-/// Its id is the same each time, so that two concurrent calls cannot both succeed.
+/// Creates the default VPC. Its id is fixed, so two concurrent calls cannot both succeed.
 pub fn put_default(
     cx: &Context<'_>,
     is_automatic: bool,
@@ -203,7 +204,7 @@ pub(super) fn modify_attribute(
     Ok(Empty {})
 }
 
-/// Its default group, main route table and ACL go with it.
+/// Deletes a VPC, with its default security group, main route table and default ACL.
 pub(super) fn delete(
     cx: &Context<'_>,
     request: DeleteVpcRequest,
@@ -282,7 +283,7 @@ pub(super) fn create_subnet(
     if let Some(block) = request.ipv6_cidr_block.given() {
         ipv6::add_to_subnet(cx, &vpc, &mut subnet.data, block)?;
     }
-    // Writing the VPC orders concurrent calls, which could overlap each other.
+    // Writing the VPC serializes concurrent calls, so that two subnets cannot overlap.
     changes.put(&vpc);
     changes.put(&subnet);
     Ok(CreateSubnetResult {

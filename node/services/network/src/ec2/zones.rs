@@ -1,4 +1,4 @@
-//! Availability zones: those of the instances, filled up to three with names of the region. A zone's id is its name.
+//! Availability zones. The list has the instances' zones, padded to three with the region's usual zone names. A zone's id is its name.
 
 use std::collections::BTreeSet;
 
@@ -86,7 +86,7 @@ pub(super) fn describe(
     })
 }
 
-/// A control plane is one region.
+/// Handles DescribeRegions. A control plane has exactly one region.
 pub(super) fn describe_regions(
     cx: &Context<'_>,
     request: DescribeRegionsRequest,
@@ -109,7 +109,7 @@ pub(super) fn describe_regions(
         .find(|name| **name != region.region_name)
     {
         return Err(Exception::invalid_parameter(format!(
-            "Invalid region: {other}. The only one is {}.",
+            "Invalid region: {other}. The only region is {}.",
             region.region_name
         )));
     }

@@ -1,4 +1,4 @@
-//! Checks the actions of a listener or a rule, and brings them into the one form that proxies read.
+//! Validates the actions of a listener or a rule, and normalizes them into the form that proxies read.
 
 use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
@@ -23,7 +23,7 @@ const CONTENT_TYPES: [&str; 5] = [
     "application/json",
 ];
 
-/// The actions as they are stored. [`check`] must follow.
+/// Converts actions into their stored form. The caller must then call [`check`].
 pub(super) fn parse(given: Vec<types::Action>) -> Result<Vec<Action>, Exception> {
     let is_known = |kind: &str| matches!(kind, "forward" | "redirect" | "fixed-response");
     if let Some(other) = given.iter().find(|one| !is_known(&one.r#type)) {
@@ -156,7 +156,7 @@ fn invalid_action(message: impl Into<String>) -> Exception {
 
 fn invalid_groups() -> Exception {
     invalid(format!(
-        "Each target group is named once, with a weight between 0 and {WEIGHT_MAX}."
+        "Each target group must be named only once, with a weight between 0 and {WEIGHT_MAX}."
     ))
 }
 

@@ -20,18 +20,18 @@ const TEXT_MAX_BYTES: usize = 1024;
 pub(super) enum Values {
     Bool,
     Number(u32, u32),
-    /// A number in the range, or the word.
+    /// A number in the range, or the given keyword.
     NumberOr(u32, u32, &'static str),
-    /// Empty, or a name that does not frame or route a request.
+    /// Empty, or the name of a header that does not affect a request's framing or routing.
     HeaderName,
     OneOf(&'static [&'static str]),
     /// Visible ASCII and spaces, so that it is safe in a header.
     Text,
-    /// Any other than the default is not implemented.
+    /// Only the default value is supported.
     Only,
 }
 
-/// Name, default, and what may be set. docs/load-balancing.md lists those that are only recorded.
+/// An attribute's name, default and allowed values. The manual's page on load balancing lists the attributes that are only stored.
 type Attribute = (&'static str, &'static str, Values);
 
 #[rustfmt::skip]
@@ -123,7 +123,7 @@ const OF_HTTP_LISTENERS: &[Attribute] = &[
 const OF_NETWORK_LISTENERS: &[Attribute] = &[("tcp.idle_timeout.seconds", "350", Number(60, 6000))];
 
 pub(super) trait HasAttributes: Resource {
-    /// The lists of the attributes that it has, and their values.
+    /// The definitions of the resource's attributes, and their current values.
     fn attributes(&mut self) -> ([&'static [Attribute]; 2], &mut Attributes);
 
     /// Stores the defaults in a new row, so that proxies need none of their own.
@@ -290,7 +290,7 @@ fn modify<T: HasAttributes>(
     Ok(output)
 }
 
-/// Settings of a target group that AWS refuses.
+/// The error message for a combination of target group attributes that AWS rejects.
 fn contradiction(values: &Attributes) -> Option<&'static str> {
     let is_slow = values
         .get("slow_start.duration_seconds")

@@ -28,7 +28,7 @@ use super::types::*;
 const SUBNETS_MAX: usize = 16;
 const GROUPS_MAX: usize = 5;
 const ID_MAX_BYTES: usize = 255;
-/// Of the reasons in a balancer's state.
+/// The maximum number of problems that a balancer's state lists.
 const PROBLEMS_SHOWN: usize = 10;
 
 type Balancer = Record<LoadBalancer>;
@@ -209,7 +209,7 @@ fn attach(cx: &Context<'_>, groups: Vec<String>, balancer: &mut Balancer) -> Res
 fn check_ids(ids: &[String], max: usize, what: &str) -> Result<(), Exception> {
     if ids.len() > max || ids.iter().any(|id| id.len() > ID_MAX_BYTES) {
         return Err(invalid(format!(
-            "A load balancer has at most {max} {what}, with ids of at most {ID_MAX_BYTES} characters."
+            "A load balancer can have at most {max} {what}, with ids of at most {ID_MAX_BYTES} characters."
         )));
     }
     Ok(())
@@ -225,7 +225,7 @@ fn refer(cx: &Context<'_>, balancer: &mut Balancer, kind: &str, ids: &[String]) 
     );
 }
 
-/// Copies Quorate's tags into the row, which is all that proxies get.
+/// Copies the values of Quorate's tags into the row's data, because proxies do not receive tags.
 pub(super) fn apply_tags(cx: &Context<'_>, balancer: &mut Balancer) -> Result<(), Exception> {
     let was_floating = balancer.data.floating_address.is_some();
     apply_floating_tag(cx, balancer)?;
@@ -423,7 +423,7 @@ pub(super) fn set_security_groups(
 ) -> Result<SetSecurityGroupsOutput, Exception> {
     let mut balancer = requested(cx, &request.load_balancer_arn)?;
     attach(cx, request.security_groups, &mut balancer)?;
-    // There is no PrivateLink traffic, so both values hold.
+    // There is no PrivateLink traffic, so either value is accepted.
     balancer
         .data
         .enforce_security_group_inbound_rules_on_private_link_traffic =

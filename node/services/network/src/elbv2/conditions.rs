@@ -1,4 +1,4 @@
-//! Checks the conditions of a rule, and brings them into the one form that proxies read.
+//! Validates the conditions of a rule, and normalizes them into the form that proxies read.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use quorate_services_base::request::Given as _;
 use super::rows::invalid;
 use super::types::RuleCondition;
 
-/// Of all conditions of a rule together. AWS's quota is 5.
+/// The maximum number of values in all conditions of a rule. AWS's quota is 5.
 const VALUES_MAX: usize = 20;
 const VALUE_MAX_BYTES: usize = 128;
 
@@ -58,7 +58,7 @@ fn configurations(of: &RuleCondition) -> usize {
     .count()
 }
 
-/// Adds the number of its values to `count`.
+/// Parses one condition, and adds the number of its values to `count`.
 fn parse_one(field: &str, given: RuleCondition, count: &mut usize) -> Result<Condition, Exception> {
     let mut check = |regex_values: &[String], validity: Vec<bool>| {
         *count += validity.len();
@@ -122,7 +122,7 @@ fn parse_one(field: &str, given: RuleCondition, count: &mut usize) -> Result<Con
         }
         _ => {
             return Err(invalid(
-                "The Field of a condition is one of host-header, path-pattern, http-header, query-string, http-request-method, source-ip.",
+                "The Field of a condition must be one of host-header, path-pattern, http-header, query-string, http-request-method, source-ip.",
             ));
         }
     })

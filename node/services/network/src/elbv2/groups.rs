@@ -24,7 +24,7 @@ pub(super) struct Described {
     load_balancer_arns: Vec<String>,
 }
 
-/// What CreateTargetGroup and ModifyTargetGroup set. What is absent stays. The model limits the numbers.
+/// The health check members of CreateTargetGroup and ModifyTargetGroup. An absent member is unchanged. The model has validated the numbers.
 struct HealthCheck {
     health_check_enabled: Option<bool>,
     health_check_protocol: Option<String>,
@@ -66,7 +66,7 @@ pub(super) fn create(
     };
     let (protocol, protocol_version) = protocols(protocol, request.protocol_version.given())?;
     if request.vpc_id.or_empty().len() > 255 {
-        return Err(invalid("VpcId has at most 255 characters."));
+        return Err(invalid("VpcId can have at most 255 characters."));
     }
     let mut group = rows::create(cx, name, &request.tags, |target_group_arn| TargetGroup {
         target_group_arn,
@@ -151,13 +151,13 @@ fn protocols(
         (Some(protocol), Some(version @ Some(_))) if protocol.is_http() => Ok((protocol, version)),
         (None, None) => Err(Exception::unsupported(&format!("The protocol {name}"))),
         _ => Err(invalid(
-            "ProtocolVersion is HTTP1, HTTP2 or GRPC, and only for the protocols HTTP and HTTPS.",
+            "ProtocolVersion must be HTTP1, HTTP2 or GRPC, and is allowed only with the protocols HTTP and HTTPS.",
         )),
     }
 }
 
 impl HealthCheck {
-    /// Also fills in the defaults that depend on the check's protocol.
+    /// Applies the settings to `group`, and fills in the defaults that depend on the check's protocol.
     fn apply(self, group: &mut TargetGroup) -> Result<(), Exception> {
         let interval = self
             .health_check_interval_seconds

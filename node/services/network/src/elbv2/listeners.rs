@@ -19,7 +19,7 @@ use super::types::*;
 use super::{actions, balancers, ssl_policies};
 
 const LISTENERS_MAX: usize = 50;
-/// More than on AWS, for the ranges of ports in Compose files.
+/// A network balancer can have more listeners than on AWS, because Compose files publish ranges of ports.
 const NETWORK_LISTENERS_MAX: usize = 2 * quorate_resources::extensions::PORTS_MAX;
 const CERTIFICATES_MAX: usize = 25;
 const DEFAULT_POLICY: &str = "ELBSecurityPolicy-2016-08";
@@ -31,7 +31,7 @@ const ALPN_POLICIES: [&str; 5] = [
     "None",
 ];
 
-/// What CreateListener and ModifyListener set. What is absent stays.
+/// The members of CreateListener and ModifyListener. An absent member is unchanged.
 struct Change {
     port: Option<i64>,
     protocol: Option<String>,
@@ -198,7 +198,7 @@ fn bind_address(
     let fits = !listener.data.protocol.is_http()
         && balancer.stable_address.is_none()
         && quorate_services_base::access::Subject::of(cx).is_unrestricted();
-    tag.value.parse().ok().filter(|_| fits).map(Some).ok_or_else(|| invalid(format!("The tag {ADDRESS_TAG} is an IPv4 address, which an administrator can give a listener of an internet-facing network balancer.")))
+    tag.value.parse().ok().filter(|_| fits).map(Some).ok_or_else(|| invalid(format!("The tag {ADDRESS_TAG} must be an IPv4 address. Only an administrator can set it, and only on a listener of an internet-facing network balancer.")))
 }
 
 pub(super) fn modify(
@@ -240,7 +240,7 @@ fn save(
         ports.check_names(cx, balancer, &listener)?;
         rows::lock_names(cx, changes);
     }
-    // Writing the balancer orders concurrent calls, which could use one port.
+    // Writing the balancer serializes concurrent calls, so that two listeners cannot take the same port.
     changes.put(balancer);
     changes.put(&listener);
     Ok(CreateListenerOutput {

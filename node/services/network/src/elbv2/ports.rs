@@ -1,4 +1,4 @@
-//! Where a listener is served: it is refused if its clients could reach another balancer.
+//! Decides where a listener is served. A listener is rejected if its clients could end up at another balancer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,13 +19,13 @@ use super::rows::{self, FLOATING_TAG, misconfigured};
 use crate::acm::rows::Certificate;
 use crate::route53::rows::zones;
 
-/// Below the ephemeral ports and those that tasks get.
+/// These ports are below the ephemeral ports, and below the ports that tasks get.
 const GATEWAY_PORTS: Range<u16> = 28_000..29_000;
 
 /// All balancers with their listeners.
 pub(super) struct Ports(Vec<(Record<LoadBalancer>, Vec<Record<Listener>>)>);
 
-/// What sharing ports means for one balancer, in sentences.
+/// Messages that explain how port sharing affects one balancer.
 #[derive(Default)]
 pub(super) struct Sharing {
     pub(super) conflicts: Vec<String>,
@@ -123,8 +123,8 @@ impl Ports {
         zones.names_by_balancer(|name| names.contains(name))
     }
 
-    /// Refuses a listener that joins a port on which another balancer has its name. Rules and records come after a listener, so it is accepted
-    /// if they can still tell the two apart.
+    /// Rejects a listener if another balancer on its port has the same host name. Rules and DNS records are created after a
+    /// listener, so the listener is accepted if they could still distinguish the two balancers.
     pub(super) fn check_names(
         &self,
         cx: &Context<'_>,
@@ -170,7 +170,7 @@ impl Ports {
         Ok(())
     }
 
-    /// By the ARN of the balancer. Stored listeners that cannot share their port are reported by the proxies.
+    /// The effects of port sharing, by balancer ARN. The proxies report stored listeners that cannot share their port.
     pub(super) fn sharing(&self, cx: &Context<'_>) -> BTreeMap<String, Sharing> {
         let shares = |all: &[Record<Listener>]| {
             all.iter()
@@ -220,7 +220,7 @@ impl Ports {
                 let names = |of: &LoadBalancer| Some(&names.get(&of.load_balancer_arn)?[usize::from(listener.protocol.has_tls())]);
                 let lost = lost_name(balancer, names(balancer)?, names(other)?, is_ahead)?;
                 Some(format!(
-                    "on port {port}, {lost} goes to the load balancer {}, which has that name too; remove it from one of them, point a record of a hosted zone at it, list this one's names in the tag {HOSTNAMES_TAG}, or give it a floating address",
+                    "on port {port}, {lost} goes to the load balancer {}, which has that name too; remove the name from one of the two balancers, point a record of a hosted zone at this balancer, list this balancer's names in the tag {HOSTNAMES_TAG}, or give it a floating address",
                     other.load_balancer_name
                 ))
             }));
@@ -229,7 +229,7 @@ impl Ports {
     }
 }
 
-/// A public balancer loses no client to an internal one.
+/// Whether `other` can take requests from `own`. An internal balancer never takes requests from a public balancer.
 fn is_rival(own: &LoadBalancer, other: &LoadBalancer) -> bool {
     other.scheme == own.scheme || other.scheme == Scheme::InternetFacing
 }
@@ -258,8 +258,8 @@ fn names_of(
     )
 }
 
-/// A name by which the balancer's clients reach another one. Only its strongest kind of name counts: two with one wildcard certificate and
-/// different host rules do not conflict.
+/// A host name of this balancer that routes to another balancer. Only the balancer's strongest kind of name counts. So two
+/// balancers with the same wildcard certificate and different host rules do not conflict.
 fn lost_name<'a>(
     balancer: &LoadBalancer,
     own: &'a BTreeSet<HostName>,
@@ -292,7 +292,7 @@ fn lost_name<'a>(
         .iter()
         .filter(|name| name.source == strongest)
         .map(|name| name.pattern.as_str());
-    // One certificate may list the names of both.
+    // One certificate may list the names of both balancers.
     let is_served =
         strongest == NameSource::Certificate && own.clone().any(|name| !winning.contains(name));
     own.find(|name| !is_served && winning.contains(name))

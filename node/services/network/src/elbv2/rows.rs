@@ -1,4 +1,4 @@
-//! Finds ELBv2's rows by ARN, and what its handlers share.
+//! Lookup of ELBv2's rows by ARN, and other helpers for its handlers.
 
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
@@ -14,7 +14,7 @@ use quorate_services_base::tags::{TagItem, pairs};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-/// A tag, because Terraform can set no other kind of setting that AWS lacks.
+/// Sets a balancer's floating address. It is a tag, because Terraform has no other way to pass a setting that AWS lacks.
 pub(super) const FLOATING_TAG: &str = "quorate:floating-address";
 
 pub(super) fn invalid(message: impl Into<String>) -> Exception {
@@ -62,7 +62,7 @@ pub(super) fn find_as<T: DeserializeOwned>(
         .ok_or_else(|| not_found(kind, arn))
 }
 
-/// `None` for a well-formed ARN that names nothing.
+/// Turns a not-found error into `None`. A malformed ARN is still an error.
 pub(super) fn unless_missing<T>(found: Result<T, Exception>) -> Result<Option<T>, Exception> {
     match found {
         Err(error) if error.kind().name().ends_with("NotFoundException") => Ok(None),
@@ -70,7 +70,7 @@ pub(super) fn unless_missing<T>(found: Result<T, Exception>) -> Result<Option<T>
     }
 }
 
-/// The listeners of a balancer, the rules of either, or the registered targets of a group.
+/// The listeners of a balancer, the rules of a balancer or a listener, or the registered targets of a group.
 pub(super) fn children<T: Resource>(cx: &Context<'_>, parent: &RowKey) -> Vec<Record<T>> {
     Record::list(cx.state, &format!("{}/", parent.id)).collect()
 }
@@ -111,7 +111,7 @@ pub(super) fn create<T: Resource>(
     Ok(record)
 }
 
-/// Keeps concurrent creations from taking one name or port.
+/// Serializes concurrent creations, so that they cannot take the same name or port.
 pub(super) fn lock_names(cx: &Context<'_>, changes: &mut Changes) {
     changes.serialize_on(cx.state, RowKey::new("elasticloadbalancing:names", "all"));
 }
@@ -127,7 +127,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Exception> {
         Ok(())
     } else {
         Err(invalid(
-            "A name has at most 32 letters, digits and hyphens, and neither begins nor ends with a hyphen.",
+            "A name can have at most 32 letters, digits and hyphens, and cannot begin or end with a hyphen.",
         ))
     }
 }
@@ -145,7 +145,7 @@ pub(super) fn check_limit(
     }
 }
 
-/// Refuses a member unless it is absent or has the only value that works here.
+/// Rejects a member unless it is absent or has the only value that works here.
 pub(super) fn only(member: &str, given: &impl Given, value: &str) -> Result<(), Exception> {
     match given.given().filter(|given| *given != value) {
         Some(other) => Err(Exception::unsupported(&format!("{member} {other}"))),

@@ -1,4 +1,4 @@
-//! The rules of a listener. Its default rule is no row: it is the listener's default action.
+//! The rules of a listener. The default rule has no row, and is derived from the listener's default action.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,7 +113,7 @@ pub(super) fn create(
         "TooManyRulesException",
         "rules on a listener",
     )?;
-    // Writing the listener orders concurrent calls, which could use one priority.
+    // Writing the listener serializes concurrent calls, so that two rules cannot take the same priority.
     changes.put(&listener);
     changes.put(&rule);
     Ok(CreateRuleOutput {

@@ -17,14 +17,14 @@ const DOMAIN_MAX_BYTES: usize = 200;
 const URL_MAX_BYTES: usize = 1024;
 const ROOTS_MAX_BYTES: usize = 16 << 10;
 
-/// What the operator configured. In a request, an absent member stays and an empty one is reset.
+/// The load balancing settings. In a request, an absent member is unchanged and an empty member is reset.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Settings {
     domain: Option<String>,
     /// The URL of the ACME directory that issues requested certificates.
     pub acme_directory: Option<String>,
-    /// The roots that its own TLS certificate is verified with, in PEM, in place of the machine's.
+    /// The PEM root certificates that verify the ACME directory's TLS certificate, instead of the machine's roots.
     pub acme_roots: Option<String>,
 }
 
@@ -33,7 +33,7 @@ impl Resource for Settings {
 }
 
 impl Settings {
-    /// Those in force.
+    /// The current settings.
     pub fn of(state: &State) -> Self {
         Record::<Self>::get(state, ID)
             .map(|record| record.data)

@@ -70,7 +70,7 @@ fn change(
         }
         changes.put(&balancer);
     }
-    // Their ports were checked against the stored balancers, not against each other.
+    // Each balancer's ports were checked against the stored balancers, but not against the other balancers in this call.
     rows::check_limit(
         moved,
         1,

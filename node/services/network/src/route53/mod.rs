@@ -1,4 +1,4 @@
-//! Amazon Route 53: hosted zones and records with simple routing. The data plane answers for them.
+//! Amazon Route 53: hosted zones and records with simple routing. The data plane answers the DNS queries.
 
 mod record_sets;
 pub(crate) mod rows;

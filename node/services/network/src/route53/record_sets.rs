@@ -75,7 +75,7 @@ pub(super) fn change(
             None => changes.delete_key(RowKey::new(RecordSet::KIND, &id)),
         }
     }
-    // Writing the zone orders concurrent batches.
+    // Writing the zone serializes concurrent batches.
     changes.put(&zone);
     Ok(rows::change(cx.now, batch.comment))
 }
@@ -163,7 +163,7 @@ fn label(set: &RecordSet) -> String {
 struct Draft<'a> {
     cx: &'a Context<'a>,
     zone: &'a Zone,
-    /// By id. `None` is a deletion.
+    /// The changed record sets, by id. `None` is a deletion.
     changed: BTreeMap<String, Option<RecordSet>>,
 }
 
@@ -179,7 +179,7 @@ impl Draft<'_> {
         self.by_id(&set_id(self.zone.id(), name, record_type.as_str()))
     }
 
-    /// Clients match on these texts.
+    /// Applies one change to the draft. Clients match on the error messages.
     fn apply(&mut self, action: &str, set: RecordSet) -> Result<(), Exception> {
         let (id, label) = (
             set_id(self.zone.id(), &set.name, set.r#type.as_str()),
@@ -275,7 +275,7 @@ impl Draft<'_> {
                 "it is neither a load balancer of this cluster nor a record of this zone; for a name elsewhere, use a CNAME record"
             }
             0 if matches!(set.r#type, RecordType::A | RecordType::Aaaa) => return Ok(()),
-            0 => "an alias to a load balancer has the type A or AAAA",
+            0 => "an alias to a load balancer must have the type A or AAAA",
         };
         refuse(format!(
             "Tried to create an alias that targets {}, type {} in zone {}, but {why}",

@@ -27,7 +27,7 @@ pub(crate) fn zones(state: &State) -> Zones {
     }
 }
 
-/// Responses put `/hostedzone/` or `/change/` before an id.
+/// Strips the prefix `/hostedzone/` or `/change/`, which responses put before an id.
 pub(super) fn bare(id: &str) -> &str {
     id.rsplit('/').next().unwrap_or(id)
 }
@@ -85,7 +85,7 @@ pub(super) fn shown(name: &str) -> String {
     format!("{}.", name.replace('*', "\\052"))
 }
 
-/// Route 53 continues a list at the key of the next item.
+/// One page of a list. Route 53 uses the key of the next item as the cursor.
 pub(super) struct Page<T> {
     pub(super) items: Vec<T>,
     pub(super) next: Option<T>,

@@ -111,7 +111,7 @@ fn put_required_sets(cx: &Context<'_>, zone: &Zone, mailbox: &str, changes: &mut
     }
 }
 
-/// It need not exist here: a stack may keep an id from AWS.
+/// Validates a VPC reference. The VPC need not exist here, because a stack may keep an id from AWS.
 fn check_vpc(vpc: &Vpc) -> Result<(), Exception> {
     if vpc.region.is_none()
         || !vpc.id.or_empty().starts_with("vpc-")
@@ -269,7 +269,7 @@ pub(super) fn count(cx: &Context<'_>, _: Empty) -> Result<GetHostedZoneCountResp
     })
 }
 
-/// Terraform asks before it deletes a zone.
+/// Reports a zone's DNSSEC status, which Terraform requests before it deletes a zone.
 pub(super) fn dnssec(
     cx: &Context<'_>,
     request: GetDNSSECRequest,

@@ -1,4 +1,4 @@
-//! Access points.
+//! The EFS operations on access points.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;

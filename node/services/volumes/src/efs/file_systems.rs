@@ -11,7 +11,8 @@ use quorate_services_base::tags::pairs;
 use super::rows::*;
 use super::types::*;
 
-/// The id follows from the token, so a stack that sets one can be created again without a change to the agents.
+/// Handles CreateFileSystem. The id derives from the creation token, so a stack that sets a token can be recreated without
+/// reconfiguring the agents.
 pub(super) fn create(
     cx: &Context<'_>,
     request: CreateFileSystemRequest,
@@ -129,7 +130,7 @@ pub(super) fn set_protection(
     Ok(protection)
 }
 
-/// Its access points go with it.
+/// Deletes a file system and its access points.
 pub(super) fn delete(
     cx: &Context<'_>,
     request: DeleteFileSystemRequest,

@@ -14,7 +14,7 @@ use quorate_services_base::typed::operation;
 
 const NAME: &str = "elasticfilesystem";
 const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
-const MAPPED: &str = "No storage is made. Mount a share on the machines, and map the id to its directory in the agents' setting `efs`.";
+const MAPPED: &str = "No storage is created. Mount a share on the machines, and map the file system's id to the share's directory in the agents' setting `efs`.";
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -29,17 +29,17 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "UpdateFileSystem", "file-system/{FileSystemId}", file_systems::update).since(SINCE),
         operation!(NAME, write, "UpdateFileSystemProtection", "file-system/{FileSystemId}", file_systems::set_protection).since(SINCE),
         operation!(NAME, write, "DeleteFileSystem", "file-system/{FileSystemId}", file_systems::delete).since(SINCE),
-        operation!(NAME, write, "PutLifecycleConfiguration", "file-system/{FileSystemId}", file_systems::set_lifecycle).stored_only("No file is moved.").since(SINCE),
+        operation!(NAME, write, "PutLifecycleConfiguration", "file-system/{FileSystemId}", file_systems::set_lifecycle).stored_only("Files are not moved between storage classes.").since(SINCE),
         operation!(NAME, read, "DescribeLifecycleConfiguration", "file-system/{FileSystemId}", file_systems::lifecycle),
         operation!(NAME, write, "PutBackupPolicy", "file-system/{FileSystemId}", file_systems::set_backup).stored_only("No backup is made. Back the share up on its server.").since(SINCE),
         operation!(NAME, read, "DescribeBackupPolicy", "file-system/{FileSystemId}", file_systems::backup),
-        operation!(NAME, write, "PutFileSystemPolicy", "file-system/{FileSystemId}", file_systems::set_policy).stored_only("Any task on a machine that maps the file system can mount it.").since(SINCE),
+        operation!(NAME, write, "PutFileSystemPolicy", "file-system/{FileSystemId}", file_systems::set_policy).stored_only("The policy is not enforced. Any task on a machine that maps the file system can mount it.").since(SINCE),
         operation!(NAME, read, "DescribeFileSystemPolicy", "file-system/{FileSystemId}", file_systems::policy),
         operation!(NAME, write, "DeleteFileSystemPolicy", "file-system/{FileSystemId}", file_systems::delete_policy).since(SINCE),
-        operation!(NAME, write, "CreateAccessPoint", "file-system/{FileSystemId}", access_points::create).stored_only("Its directory and user are not applied. Map its id to a directory in the agents' setting `efs`.").since(SINCE),
+        operation!(NAME, write, "CreateAccessPoint", "file-system/{FileSystemId}", access_points::create).stored_only("The access point's directory and user are not applied. Map the access point's id to a directory in the agents' setting `efs`.").since(SINCE),
         operation!(NAME, list, "DescribeAccessPoints", "file-system/{FileSystemId}", access_points::describe).also(&["access-point/{AccessPointId}"]),
         operation!(NAME, write, "DeleteAccessPoint", "access-point/{AccessPointId}", access_points::delete).since(SINCE),
-        operation!(NAME, write, "CreateMountTarget", "file-system/{FileSystemId}", mount_targets::create).stored_only("Nothing listens at its address.").since(SINCE),
+        operation!(NAME, write, "CreateMountTarget", "file-system/{FileSystemId}", mount_targets::create).stored_only("Nothing listens at the mount target's address.").since(SINCE),
         operation!(NAME, list, "DescribeMountTargets", "file-system/{FileSystemId}", mount_targets::describe).also(&["file-system/{MountTargetId}", "access-point/{AccessPointId}"]),
         operation!(NAME, write, "DeleteMountTarget", "file-system/{MountTargetId}", mount_targets::delete).since(SINCE),
         operation!(NAME, read, "DescribeMountTargetSecurityGroups", "file-system/{MountTargetId}", mount_targets::groups),

@@ -1,4 +1,4 @@
-//! Mount targets.
+//! The EFS operations on mount targets. Mount targets are only stored.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;

@@ -1,4 +1,4 @@
-//! The rows of EFS, and how requests name them. A response has those members of a row that its model has.
+//! The stored EFS resources, and their lookup. A response contains the members of a row that the operation's model defines.
 
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
@@ -152,7 +152,7 @@ pub(super) fn render<T>(cx: &Context<'_>, record: Record<T>) -> Described<T> {
     }
 }
 
-/// The one that `id` names or else all, if they pass; and the next page's token.
+/// One page of the resources that pass the filter, and the next page's token. If `id` is set, only that resource is considered.
 pub(super) fn page<T: Resource>(
     cx: &Context<'_>,
     id: Option<&str>,
@@ -175,7 +175,7 @@ fn bare(given: &str) -> &str {
     given.rsplit('/').next().unwrap_or(given)
 }
 
-/// Of a file system or an access point.
+/// The row key of a file system or an access point.
 fn key_of(id: &str) -> RowKey {
     RowKey::new(
         if id.starts_with("fsap-") {
@@ -204,7 +204,7 @@ fn missing(key: &RowKey) -> Exception {
     error(code, format!("'{}' does not exist.", key.id))
 }
 
-/// By id or ARN.
+/// Finds a resource by id or ARN.
 pub(super) fn find<T: Resource>(cx: &Context<'_>, given: &str) -> Result<Record<T>, Exception> {
     let key = RowKey::new(T::KIND, bare(given));
     Record::try_at(cx.state, &key)?.ok_or_else(|| missing(&key))
@@ -222,7 +222,7 @@ pub(super) fn find_tagged(
         .ok_or_else(|| missing(&key))
 }
 
-/// A mount target stands for its file system.
+/// The permissions that a call needs. A call on a mount target is authorized on its file system.
 pub(super) fn needs(
     cx: &Context<'_>,
     operation: &Operation,

@@ -31,8 +31,8 @@ pub(super) fn named_backup<'a>(
     }
 }
 
-/// The newest backup of the volume that the other volumes of its task have too. A site can be lost between the snapshots of one backup.
-/// A recovery also passes over backups that are lost and have no off-site copy.
+/// The newest backup that this volume and the other volumes of its task all have. A backup can be partial, because a site can be
+/// lost between its snapshots. A recovery also skips backups that are lost and have no off-site copy.
 pub(super) fn default_backup<'a>(
     state: &State,
     (cluster, users): (&ClusterName, &Users<'_>),

@@ -14,9 +14,9 @@ use super::repository::{StoredFiles, is_missing};
 use super::rows::Volume;
 use super::users::Users;
 
-/// How long after its time a backup may end.
+/// How long after its scheduled time a backup counts as overdue.
 pub(super) const OVERDUE_MS: u64 = 3_600_000;
-/// Without a schedule, a backup counts for this long.
+/// For a volume without a schedule, the age at which its newest backup counts as overdue.
 const UNSCHEDULED_MS: u64 = 7 * 86_400_000;
 
 /// Whether a volume without a current copy is known only from the backups at a destination.
@@ -80,7 +80,7 @@ pub fn condition(
     problem.unwrap_or(Condition::fine("Backed up"))
 }
 
-/// What is known to be wrong at the destinations.
+/// Reports unreachable destinations, and backups that are missing or damaged.
 fn of_files(state: &State, name: &str, record: &Record<Volume>) -> Option<Condition> {
     let volume = &record.data;
     let me = identity(state);
@@ -104,10 +104,10 @@ fn of_files(state: &State, name: &str, record: &Record<Volume>) -> Option<Condit
             "Backup missing",
             match missing.destination.as_str() {
                 BLOB_STORE => format!(
-                    "No node has the files of {backups}. Copy their blobs into a node's blob-dir, or make a new backup and forget those."
+                    "No node has the files of {backups}. Copy their blobs into a node's blob-dir, or make a new backup and forget the missing backups."
                 ),
                 other => format!(
-                    "The destination {other} does not have {backups}. Mount it or put the files back. If they are gone for good, forget those backups."
+                    "The destination {other} does not have {backups}. Mount the destination or put the files back. If the files are gone for good, forget those backups."
                 ),
             },
         ));
@@ -129,7 +129,7 @@ fn of_files(state: &State, name: &str, record: &Record<Volume>) -> Option<Condit
     {
         return Some(Condition::problem(
             "Backup unreadable",
-            format!("A file of its backups is damaged or missing on every node. {repair}"),
+            format!("A file of the volume's backups is damaged or missing on every node. {repair}"),
         ));
     }
     let why = volume.verify_failure.as_ref()?;
@@ -145,18 +145,18 @@ fn of_age(cx: &Context<'_>, name: &str, volume: &Volume, policy: &Policy) -> Opt
     if policy.schedule.is_some() && policy.next_after(cx.wall).is_none() {
         return Some(Condition::warning(
             "Backup overdue",
-            "Its schedule has no time in the future.",
+            "The volume's backup schedule has no time in the future.",
         ));
     }
     let advice = format!(
-        "Run `quorate volume configure {name} schedule=daily`, or accept that with schedule=off."
+        "Run `quorate volume configure {name} schedule=daily`, or accept the risk with schedule=off."
     );
     let Some(last) = volume.history().next_back() else {
         return Some(Condition::warning(
             "No backup",
             match policy.schedule {
-                Some(_) => "Its first backup is not complete yet.".to_owned(),
-                None => format!("If its machine dies, the data is gone. {advice}"),
+                Some(_) => "The volume's first backup is not complete yet.".to_owned(),
+                None => format!("If the volume's machine fails, the data is lost. {advice}"),
             },
         ));
     };
@@ -165,11 +165,14 @@ fn of_age(cx: &Context<'_>, name: &str, volume: &Volume, policy: &Policy) -> Opt
         Some(due) if cx.wall.since_ms(due) > OVERDUE_MS => {
             format!("See: quorate volume backups {name}")
         }
-        None if age_ms > UNSCHEDULED_MS => format!("It has no schedule. {advice}"),
+        None if age_ms > UNSCHEDULED_MS => format!("The volume has no backup schedule. {advice}"),
         _ => return None,
     };
     Some(Condition::warning(
         "Backup overdue",
-        format!("Its newest backup is {} old. {detail}", span(age_ms)),
+        format!(
+            "The volume's newest backup is {} old. {detail}",
+            span(age_ms)
+        ),
     ))
 }

@@ -1,4 +1,4 @@
-//! Shows volumes with their backups, and jobs.
+//! The operations that describe volumes, their backups, and jobs.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ impl JobRequest {
             .filter(|job| job.data.cluster == *cluster)
             .ok_or_else(|| {
                 not_found(format!(
-                    "The cluster {cluster} has no job {:.64}. Ended ones are kept for a day.",
+                    "The cluster {cluster} has no job {:.64}. Finished jobs are kept for a day.",
                     self.id
                 ))
             })
@@ -71,7 +71,7 @@ pub(super) fn shown_job(state: &State, record: &Record<Job>) -> admin::VolumeJob
     }
 }
 
-/// One that has a current copy or a backup.
+/// Finds a volume that has a current copy or a backup.
 pub(super) fn existing(
     state: &State,
     cluster: &ClusterName,

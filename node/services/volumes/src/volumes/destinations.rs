@@ -1,4 +1,4 @@
-//! Buckets and directories that hold repositories. Only nodes reach them.
+//! The operations on backup destinations: the buckets and directories that hold repositories. Only nodes access them, not agents.
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_length};
@@ -30,7 +30,7 @@ pub fn is_unchanged(before: &State, now: &State, name: &str) -> bool {
     address(before) == address(now)
 }
 
-/// Records the outcome of listing a destination, or the part of one cluster.
+/// Records the outcome of listing a destination, either in full or for one cluster.
 pub fn record_listing(
     state: &State,
     name: &str,
@@ -46,7 +46,7 @@ pub fn record_listing(
     } else {
         row.data.listed_by.clone()
     };
-    // The text of a failure has durations, and so differs each time.
+    // Compare only whether the listing failed. The error text contains durations, so it differs each time.
     if listed_by != row.data.listed_by || failure.is_some() != row.data.failure.is_some() {
         row.data = Destination {
             listed_by,
@@ -70,7 +70,7 @@ pub(super) fn failure(state: &State, name: &str) -> Option<String> {
     Record::<Destination>::get(state, name)?.data.failure
 }
 
-/// Refuses a change of a bucket or a directory in a drill.
+/// Rejects writes to a bucket or a directory while the cluster is a restore drill.
 pub(super) fn check_writable(state: &State, name: &str) -> Result<(), String> {
     if name != BLOB_STORE && state.mode() == Mode::Drill {
         return Err(format!(
@@ -80,7 +80,7 @@ pub(super) fn check_writable(state: &State, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// `None` for the blob store.
+/// Finds a destination by name. Returns `None` for the cluster's blob store, which has no row.
 pub(super) fn find(state: &State, name: &str) -> Result<Option<Record<Destination>>, Exception> {
     let missing = || {
         Exception::new(
@@ -117,11 +117,13 @@ impl PutRequest {
         let is_directory = self.url.starts_with('/') && !self.url.contains(char::is_control);
         Err(Exception::invalid_parameter(match is_directory {
             _ if self.name == BLOB_STORE => {
-                "That is the name of the nodes' own store. Choose another."
+                "That name is reserved for the cluster's own store. Choose another name."
             }
-            true if of_bucket != [&None; 3] => "A directory has no access key and no region.",
+            true if of_bucket != [&None; 3] => {
+                "A directory cannot have an access key or a region. Omit both."
+            }
             false if split_bucket_url(&self.url).is_none() => {
-                "A destination is https://HOST/BUCKET[/PREFIX], or an absolute path."
+                "A destination must be https://HOST/BUCKET[/PREFIX], or an absolute path."
             }
             false if of_bucket[1..].contains(&&None) => {
                 "A bucket needs an access key and its secret."
@@ -181,7 +183,7 @@ impl PutRequest {
     }
 }
 
-/// The input of CheckBackupDestination, which is that of PutBackupDestination.
+/// Parses the input of CheckBackupDestination, which is the same as the input of PutBackupDestination.
 pub fn to_check(_: &Context<'_>, input: Input) -> Result<Address, Exception> {
     input.read::<PutRequest>()?.address()
 }
@@ -239,7 +241,9 @@ pub fn delete(
     if let Some(user) = volume.map(|it| it.key.id).or_else(job) {
         return Err(Exception::new(
             Kind::ResourceInUse,
-            format!("The volume {user} has backups there. Delete them first."),
+            format!(
+                "The volume {user} has backups at this destination. Delete those backups first."
+            ),
         ));
     }
     // The files of other clusters stay, and are listed again if the destination is added again.

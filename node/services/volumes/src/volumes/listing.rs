@@ -1,4 +1,5 @@
-//! Brings a volume's list of backups into line with what a bucket or a directory holds. A node reads the destination, and these functions decide.
+//! Reconciles a volume's list of backups with the content of a bucket or a directory. A node lists the destination, and these
+//! functions compute the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ use super::ownership::{Descriptor, identity};
 use super::policy::{BLOB_STORE, Consistency};
 use super::rows::{Backup, Job, Volume};
 
-/// A row has to fit into a log entry. A list of this length gains only backups that are newer than all it has.
+/// Limits a volume's backups, because its row must fit into a log entry. At the limit, only backups newer than every listed
+/// backup are added.
 const LISTED_MAX: usize = 300;
 const NEWER_MAX: usize = 20;
 const STARTED_TAG: &str = "started-ms=";
@@ -29,11 +31,11 @@ pub struct Listed {
     pub repository: Descriptor,
     /// The ids of all its snapshots.
     pub snapshots: BTreeSet<String>,
-    /// At least those snapshots that the state does not list.
+    /// The decoded snapshots. They include every snapshot that the state does not list yet.
     pub decoded: Vec<Backup>,
 }
 
-/// The tags from which [`backup_of`] gets what restic's own members do not say.
+/// The snapshot tags that store the facts for which restic has no field. [`backup_of`] reads them back.
 pub(super) fn tags(job: &Job) -> Vec<String> {
     vec![
         format!("{STARTED_TAG}{}", job.since.0),
@@ -70,8 +72,8 @@ pub fn backup_of((saved, at_ms, tags): (SavedVolume, u64, Vec<String>)) -> Optio
     })
 }
 
-/// The repositories to list, by volume: those that the state knows at the destination, and those `found` there.
-/// Those of clusters that were restored later than this cluster, such as drills, are left out.
+/// The repositories to list, by volume: the repositories that the state records at the destination, plus `found`. Omits the
+/// repositories of clusters that were restored later than this cluster, such as drills.
 pub fn repositories(
     state: &State,
     destination: &str,
@@ -121,7 +123,7 @@ fn has_valid_name(repository: &Descriptor) -> bool {
         })
 }
 
-/// Works the listings of one volume into its row. `before` is that row from before the listings, because a job may have ended since.
+/// Merges the listings of one volume into its row. `before` is the row as it was before the listings, because a job may have ended since.
 pub fn record(
     state: &State,
     destination: &str,
@@ -154,7 +156,7 @@ pub fn record(
     }
 }
 
-/// One listing, on its way into a volume's row.
+/// The state of merging one listing into a volume's row.
 struct Merge<'a> {
     me: &'a Restoration,
     destination: &'a str,
@@ -182,7 +184,7 @@ impl Merge<'_> {
             if backup.destination == self.destination && backup.repository == position {
                 backup.is_absent =
                     !is_present && self.before.backups.iter().any(|it| it.id == backup.id);
-                // Its owner has expired it. An empty repository is more likely a share that is not mounted.
+                // The repository's owner has expired the backup. But if the repository is empty, an unmounted share is the more likely cause.
                 return !backup.is_absent
                     || backup.off_site_copy.is_some()
                     || self.is_own()
@@ -236,7 +238,7 @@ impl Merge<'_> {
                 Backup {
                     destination: self.destination.to_owned(),
                     repository,
-                    // A clone of this cluster may have made it.
+                    // A clone of this cluster may have made the backup.
                     is_pinned: self.is_own(),
                     is_of_other_cluster: !self.is_related,
                     ..backup.clone()

@@ -1,5 +1,7 @@
-//! Backups, restores and moves of sticky volumes. Each is a job: a row with a list of phases, which the controller `volume_jobs` goes through and
-//! whose steps agents carry out. A volume has one job at a time.
+//! Backups, restores and moves of sticky volumes.
+//!
+//! Each of these runs as a *job*, which is a row with a list of phases. The controller `volume_jobs` advances through the phases.
+//! The work that an agent does in one phase is a *step*. A volume has at most one job at a time.
 
 mod choice;
 pub mod condition;

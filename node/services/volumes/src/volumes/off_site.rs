@@ -25,7 +25,7 @@ use super::repository::{Location, StoredFiles, is_missing};
 use super::rows::{Backup, Volume};
 use super::users::Users;
 
-/// The name of its destination, and the id of its row.
+/// The name of the off-site destination, and the id of the settings row.
 pub const DESTINATION: &str = "off-site";
 const RETRY_MS: u64 = 300_000;
 const SCHEDULE_MAX: usize = 256;
@@ -38,19 +38,19 @@ pub struct OffSite {
     pub keep_daily: usize,
     /// When it was set up.
     pub since: Millis,
-    /// When an operator asked for a backup of everything that has not ended yet.
+    /// When an operator requested a full backup. Cleared when that backup ends.
     pub requested_at: Option<Millis>,
-    /// That request also has every file at the destination read back.
+    /// Whether the requested backup also verifies every file at the destination.
     pub verifies_all: bool,
     /// When the last attempt began.
     pub attempted_at: Option<Millis>,
-    /// The [`backups_digest`] of that attempt.
+    /// The [`backups_digest`] at the last attempt.
     attempted_backups: String,
-    /// Why that attempt failed, or what it lacked.
+    /// Why the last attempt failed or was incomplete.
     failure: Option<String>,
     /// The time of the state in the newest complete backup.
     complete_at: Option<Millis>,
-    /// The time of the oldest data in that backup, if it has volumes.
+    /// The time of the oldest volume data in the newest complete backup.
     volumes_at: Option<Millis>,
     /// [`Found::other_writer`] of the last listing.
     other_writer: Option<(Millis, String)>,
@@ -60,7 +60,7 @@ impl Resource for OffSite {
     const KIND: &'static str = "quorate:off-site-backup";
 }
 
-/// What the destination has of this cluster, and of the clusters that share its history through a restore.
+/// The backups found at the destination, from this cluster and from clusters that share its history through a restore.
 pub struct Found {
     /// The time of the newest complete backup, in whole seconds.
     pub complete_at: Option<Millis>,
@@ -80,7 +80,7 @@ impl Found {
         if is_lost {
             row.data.complete_at = self.complete_at;
             row.data.volumes_at = None;
-            row.data.failure = Some("the destination no longer has its files".to_owned());
+            row.data.failure = Some("the destination no longer has the backup's files".to_owned());
         }
         if is_lost || row.data.other_writer != self.other_writer {
             row.data.other_writer.clone_from(&self.other_writer);
@@ -117,7 +117,7 @@ fn readable_or_empty(state: &State, cluster: &ClusterName, name: &str) -> Record
         .unwrap_or_else(|_| Record::new(&format!("{cluster}/{name}"), Volume::default()))
 }
 
-/// Changes whenever the job that has made a volume's backup ends.
+/// A digest that changes whenever a job that backed up a volume ends.
 fn backups_digest(state: &State) -> String {
     let newest = Record::<Volume>::list(state, "").filter_map(|Record { data, .. }| {
         Some(
@@ -140,7 +140,7 @@ impl OffSite {
         policy.schedule.is_some() && !policy.is_off() && volume.attempted_at < self.requested_at
     }
 
-    /// The operator's request, once every volume within reach has had its turn.
+    /// The time of the operator's request, once a backup of every reachable volume has been attempted.
     fn ready_request(&self, state: &State) -> Option<Millis> {
         let is_pending = |(holder, row, policy): &(&Instance, Record<Volume>, Policy)| {
             let is_backing_up = row.data.job.is_some()
@@ -220,7 +220,7 @@ pub struct Mirror {
 /// What one attempt has to send, beside the state and the images.
 pub struct Plan {
     pub mirrors: Vec<Mirror>,
-    /// The folders of the copies whose source has lost files. No file in them expires, since it may be the last intact one.
+    /// The folders of the copies whose source has lost files. Their files do not expire, because each may be the last intact copy.
     pub retained: BTreeSet<String>,
     /// What keeps the backup from being complete.
     pub problems: Vec<String>,
@@ -351,7 +351,7 @@ impl Plan {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Request {
-    /// It can be left out once it is set.
+    /// Optional once the off-site backup is set up.
     url: Option<String>,
     region: Option<String>,
     access_key_id: Option<String>,
@@ -474,7 +474,7 @@ pub fn start(
     request_backup(cx, row, changes)
 }
 
-/// The destination and its files stay.
+/// Turns the off-site backup off. The destination and its files are kept.
 pub fn delete(cx: &Context<'_>, _: Empty, changes: &mut Changes) -> Result<Empty, Exception> {
     changes.delete(&existing(cx.state)?);
     Ok(Empty {})

@@ -35,7 +35,7 @@ pub struct StartRequest {
     all_backups: bool,
 }
 
-/// By ECS's rule.
+/// Validates a volume name by ECS's rule.
 pub(super) fn check_name(name: &str) -> Result<(), Exception> {
     let is_valid = (1..=255).contains(&name.len())
         && name
@@ -44,7 +44,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Exception> {
     is_valid.then_some(()).ok_or_else(|| Exception::invalid_parameter(format!("Invalid name '{name:.64}': up to 255 letters, numbers, hyphens and underscores are allowed.")))
 }
 
-/// Serves one operation for each kind of job.
+/// Starts a job. Each kind of job has its own operation, and they all share this handler.
 pub fn start(
     cx: &Context<'_>,
     request: StartRequest,
@@ -142,7 +142,7 @@ fn check_members(kind: JobKind, request: &StartRequest) -> Result<(), Exception>
     ])?;
     if matches!(kind, JobKind::Recover | JobKind::Delete) && request.backup.is_none() {
         return Err(Exception::invalid_parameter(
-            "This loses data, so backup has to name one.",
+            "This operation loses data, so the request must name the backup.",
         ));
     }
     check_at_most("Excluded instances", &request.excluded_instances, LIST_MAX)?;
@@ -156,7 +156,9 @@ pub fn cancel(
 ) -> Result<admin::VolumeJob, Exception> {
     let mut job = request.find(cx)?;
     if job.data.phase().is_none() {
-        return Err(Exception::invalid_parameter("The job has ended."));
+        return Err(Exception::invalid_parameter(
+            "The job has already ended, so it cannot be cancelled.",
+        ));
     }
     job.data.is_cancelled = true;
     changes.put(&job);
@@ -168,7 +170,7 @@ pub fn cancel(
 pub struct ConfigureRequest {
     cluster: Option<String>,
     name: String,
-    /// An empty value gives the setting back to the label or the default.
+    /// An empty value resets a setting to its label or its default.
     settings: Settings,
     /// Ends the warning about shortened retention or an emptied volume.
     #[serde(default)]
@@ -188,7 +190,7 @@ pub fn configure(
     for name in &names[1..] {
         rows.push(Volume::record(cx.state, cluster, name)?);
     }
-    // A deployment's change must get its warning before this change hides it.
+    // First record the warning for any change that a deployment made, because the new settings could hide that change.
     for (name, row) in names.iter().zip(&mut rows) {
         row.data.follow(&users, name, cx.wall);
         row.data.warning.take_if(|_| request.acknowledge);
@@ -205,7 +207,7 @@ pub fn configure(
                 .all(|row| !row.data.settings.contains_key(&key))
         {
             return Err(Exception::invalid_parameter(format!(
-                "No command has set {key:.64} for this volume."
+                "The setting {key:.64} was not set with `quorate volume configure` for this volume, so there is nothing to reset."
             )));
         }
         for row in &mut rows[..count] {

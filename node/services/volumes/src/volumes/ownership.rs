@@ -1,7 +1,8 @@
 //! Names a volume's repositories, and says which cluster may change each.
 //!
-//! The owner is part of a repository's path. A restored cluster has a new id, so it writes to new repositories and only reads those of the
-//! original cluster, which may still be running.
+//! The owner's id is part of a repository's path. A restored cluster has a new id, so it writes to new repositories. It only
+//! reads the repositories of the original cluster, which may still be running. A cluster's *ancestors* are the clusters that it
+//! was restored from.
 
 use quorate_core::State;
 use quorate_core::restoration::Restoration;
@@ -52,14 +53,14 @@ impl Descriptor {
         self.id.path(&self.volume)
     }
 
-    /// `None` with the key file of another deployment.
+    /// The repository's password. `None` if the key file belongs to another deployment.
     pub fn password(&self, keychain: &Keychain) -> Option<String> {
         self.id.password(keychain, &self.volume)
     }
 }
 
 impl RepositoryId {
-    /// The hash keeps apart the volumes of two deployments at one destination.
+    /// The repository's path. It contains a hash, so that two deployments can share a destination.
     pub(super) fn path(&self, volume: &str) -> String {
         let (cluster, name) = volume.split_once('/').unwrap_or_default();
         let source = self.copy_of.as_deref().unwrap_or_default();
@@ -85,7 +86,7 @@ impl RepositoryId {
     }
 }
 
-/// The cluster's identity at destinations. That of a founded cluster is the default.
+/// The cluster's identity at destinations. A cluster that was never restored has the default identity.
 pub fn identity(state: &State) -> Restoration {
     Restoration::of(state).unwrap_or_default()
 }
@@ -134,7 +135,7 @@ impl Volume {
             .any(|it| !self.is_own(me, it) && it.started_at > me.taken_over_at.unwrap_or(me.at))
     }
 
-    /// Why this cluster must not delete the backup.
+    /// Checks that this cluster may delete the backup. The error gives the reason why not.
     pub fn check_deletion(&self, me: &Restoration, backup: &Backup) -> Result<(), &'static str> {
         Err(if self.is_own(me, backup) {
             return Ok(());

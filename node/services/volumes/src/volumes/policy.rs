@@ -18,7 +18,7 @@ pub const BLOB_STORE: &str = "cluster";
 const LABEL_PREFIX: &str = "quorate.backup";
 const VALUE_MAX_BYTES: usize = 2000;
 const DAY_MS: u64 = 86_400_000;
-/// A failed backup is not left until the next day.
+/// The delay before a failed backup is retried, so that it does not wait until the next day.
 const RETRY_MS: u64 = 3_600_000;
 
 /// Volumes that are backed up together have one value of each of these settings.
@@ -41,13 +41,13 @@ pub enum Consistency {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Policy {
-    /// `off` also says that the volume needs no backup.
+    /// The backup schedule. `off` also declares that the volume needs no backup.
     pub(super) schedule: Option<String>,
     keep: usize,
     keep_daily: usize,
     pub destination: String,
     pub consistency: Consistency,
-    /// In seconds.
+    /// The longest time for which a backup may pause containers, in seconds.
     pub(super) pause_limit: u64,
     pub(super) before: Option<String>,
     pub(super) after: Option<String>,
@@ -144,7 +144,7 @@ impl Policy {
         Ok(())
     }
 
-    /// Takes the schedule of the off-site backup, and its number of days unless the volume has its own retention.
+    /// Inherits the off-site backup's schedule. Also inherits its `keep_daily`, unless the volume has its own retention.
     pub(super) fn inherit(&mut self, schedule: String, keep_daily: usize) {
         self.schedule = Some(schedule);
         if (self.keep, self.keep_daily) == (Self::default().keep, 0) {
@@ -152,7 +152,7 @@ impl Policy {
         }
     }
 
-    /// With the defaults.
+    /// All settings for display, including the defaults.
     pub(super) fn shown(&self) -> Settings {
         quorate_resources::object(self)
             .into_iter()
@@ -215,7 +215,7 @@ impl Policy {
             .collect()
     }
 
-    /// When the next backup is due. The first is at once, and so is one after the clock has gone back.
+    /// When the next backup is due. The first backup is due at once, and so is a backup after the clock has moved backwards.
     pub fn due_at(&self, volume: &Volume, now: Millis) -> Option<Millis> {
         let Some(last) = volume
             .attempted_at
@@ -231,8 +231,10 @@ impl Policy {
         })
     }
 
-    /// The ids of those that are neither among the last, nor the last of one of the last days that have any.
-    /// A missing backup displaces no other, and stays as long as it would if it were present.
+    /// The ids of the expired backups. The policy keeps the last `keep` backups, and the last backup of each of the last
+    /// `keep-daily` days that have a backup.
+    ///
+    /// A missing backup does not count towards these limits, and expires when it would if it were present.
     pub fn expired(
         &self,
         oldest_first: &[Backup],
@@ -266,7 +268,7 @@ impl Policy {
     }
 }
 
-/// Of one entry of a task definition's `volumes`.
+/// The backup settings in the labels of one entry of a task definition's `volumes`.
 pub(super) fn of_labels(volume: &Value) -> Settings {
     let labels = volume["dockerVolumeConfiguration"]["labels"]
         .as_object()
@@ -285,7 +287,7 @@ pub(super) fn of_labels(volume: &Value) -> Settings {
         .collect()
 }
 
-/// Refuses settings that some node of the cluster could not read.
+/// Rejects settings that some node of the cluster could not read.
 pub(super) fn check_readable(state: &State, settings: &Settings) -> Result<(), Exception> {
     if settings.contains_key("verify") || settings.get("schedule").is_some_and(|it| it == "weekly")
     {
@@ -306,7 +308,7 @@ pub fn check_labels_readable(
         .try_for_each(|it| check_readable(state, &of_labels(it)))
 }
 
-/// Refuses a task definition whose backup labels would have no effect.
+/// Rejects a task definition whose backup labels would have no effect.
 pub fn check_labels(definition: &Map<String, Value>) -> Result<(), Exception> {
     for volume in definition.get("volumes").into_iter().flat_map(items) {
         let settings = of_labels(volume);

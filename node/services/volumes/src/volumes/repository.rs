@@ -25,12 +25,12 @@ pub const CONFIG: &str = "config";
 pub const DIRECTORIES: [&str; 4] = ["data", "index", "keys", "snapshots"];
 /// restic's lock files.
 pub const LOCKS: &str = "locks";
-/// Holds the files that were set aside, each as `DIRECTORY-HASH`.
+/// The directory for quarantined files, each named `DIRECTORY-HASH`.
 pub const DAMAGED: &str = "damaged";
-/// Keeps the log entry small. The next backup removes more.
+/// The maximum number of file records removed at once, which keeps the log entry small. The next backup removes more.
 const REMOVED_AT_ONCE: usize = 100;
 
-/// Its id is that of its [`StoredFiles`], and its path.
+/// A repository file in the blob store. The row's id is the id of its [`StoredFiles`], followed by its path.
 #[derive(Serialize, Deserialize)]
 pub struct File {
     digest: Digest,
@@ -40,7 +40,7 @@ impl Resource for File {
     const KIND: &'static str = "quorate:volume-file";
 }
 
-/// The text is the repository's path below the destination.
+/// Where a repository is stored. The string is the repository's path below the destination.
 #[derive(Clone)]
 pub enum Location {
     BlobStore(StoredFiles),
@@ -157,7 +157,7 @@ impl StoredFiles {
             .collect()
     }
 
-    /// With its size; `None` also if no node has its blob.
+    /// A file's digest and size. `None` if the file is not recorded, or if no node has its blob.
     pub fn get(&self, state: &State, path: &str) -> Option<(Digest, u64)> {
         let digest = self.digest(state, path)?;
         let blob = state
@@ -167,12 +167,12 @@ impl StoredFiles {
         Some((digest, blob.size))
     }
 
-    /// Whether it was stored, and no node has its blob now.
+    /// Whether the file is recorded but no node has its blob.
     fn is_lost(&self, state: &State, path: &str) -> bool {
         self.get(state, path).is_none() && self.digest(state, path).is_some()
     }
 
-    /// The sizes of those whose paths start with `prefix`.
+    /// The sizes of the files whose paths start with `prefix`.
     pub fn list(&self, state: &State, prefix: &str) -> BTreeMap<String, u64> {
         self.paths(state, prefix)
             .into_iter()
@@ -215,7 +215,7 @@ fn entry_files(backup: &Backup) -> [String; 2] {
     ]
 }
 
-/// Whether its destination has lost a backup's snapshot. The blob store has after a restore without blobs.
+/// Whether the destination has lost the backup's snapshot. For the blob store, that happens after a restore without blobs.
 pub fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bool {
     let files = StoredFiles::of(volume);
     backup.is_absent
@@ -225,7 +225,7 @@ pub fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bo
                 .any(|path| files.is_lost(state, path))
 }
 
-/// The paths of lost files, which pruning does not see, as many as a job of so many `volumes` may remove for one of them.
+/// The paths of lost files, which pruning cannot see. The list is limited to this volume's share in a job with `volumes` volumes.
 pub fn lost_files(state: &State, volume: &Record<Volume>, volumes: usize) -> Vec<String> {
     let files = StoredFiles::of(volume);
     // Snapshots sort last, and must go before their data.
@@ -238,7 +238,7 @@ pub fn lost_files(state: &State, volume: &Record<Volume>, volumes: usize) -> Vec
 }
 
 /// Deletes the records of files that were lost before a successful pruning, which shows that no backup needs them.
-/// If one has come back, all stay: it may be a snapshot that needs the others.
+/// If any of the files has reappeared, all records are kept, because that file may be a snapshot that needs the others.
 pub fn remove_lost_files(
     state: &State,
     volume: &Record<Volume>,
@@ -285,7 +285,7 @@ pub fn incomplete_volumes(state: &State, has_blob: impl Fn(&str) -> bool) -> Vec
         .collect()
 }
 
-/// Backups leave a twentieth of the quota, for pruning and for images.
+/// Checks that the blob store has room for `bytes`. Backups leave 5% of the quota free, for pruning and for images.
 pub fn check_room(state: &State, bytes: u64) -> Result<(), String> {
     (blobs::room_bytes(state) >= bytes + blobs::quota_bytes(state) / 20).then_some(()).ok_or_else(|| {
         format!("the cluster's blob store is nearly full. Delete backups with `quorate volume forget`, choose another destination, or run: quorate quota set {} NUMBER", quorate_services_base::quotas::BLOB_MIB)
@@ -336,7 +336,9 @@ pub fn get_password(
         password: repository
             .password(cx.keychain, volume.id())
             .ok_or_else(|| {
-                Exception::client("The volume gets a repository with its first backup.")
+                Exception::client(
+                    "The volume has no repository yet. Its first backup creates the repository.",
+                )
             })?,
         locations: volume
             .data
@@ -348,7 +350,7 @@ pub fn get_password(
     })
 }
 
-/// ReadVolumeRepository: the list of files, or one of them from `start` on.
+/// The input of ReadVolumeRepository, which lists the files, or reads one file from the offset `start`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ReadRequest {

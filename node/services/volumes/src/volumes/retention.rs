@@ -15,9 +15,9 @@ use super::users::Users;
 const GRACE_MS: u64 = 7 * 86_400_000;
 const KEPT: &str =
     "The earlier backups are kept until you acknowledge this, and for at least 7 days.";
-/// While so many backups are in their grace period, no further one gets it. Otherwise repeated changes would let the row grow without a limit.
+/// The maximum number of backups in their grace period. Without it, repeated changes would let the row grow without limit.
 const PROTECTED_MAX: usize = 100;
-/// A smaller volume counts as emptied only when it has no bytes left.
+/// A volume smaller than this counts as emptied only when it has no bytes left.
 const SHRINKING_MIN_BYTES: u64 = 1 << 20;
 
 fn is_suddenly_empty(before: u64, now: u64) -> bool {
@@ -48,7 +48,7 @@ impl Volume {
         }
     }
 
-    /// Warns about what has happened to the volume since it was last looked at. Returns whether the row has changed.
+    /// Warns about changes to the volume since the last check. Returns whether the row has changed.
     pub fn follow(&mut self, users: &Users<'_>, name: &str, now: Millis) -> bool {
         self.follow_labels(users, name, now)
             | self.note_rollback(users.holder(name), name, now).is_some()
@@ -83,7 +83,8 @@ impl Volume {
         Some(())
     }
 
-    /// Takes the labels of the volume's writer, and warns if they keep less than before. Returns whether the row has changed.
+    /// Copies the backup labels from the service or task that writes the volume, and warns if they reduce retention. Returns
+    /// whether the row has changed.
     pub fn follow_labels(&mut self, users: &Users<'_>, name: &str, now: Millis) -> bool {
         let labels = users.labels(name, self);
         let has_new_labels = labels != self.labels;

@@ -15,34 +15,34 @@ use super::policy::{Consistency, Policy};
 /// A [`Job`] is kept under this kind for a day after its end.
 pub const ENDED_JOB: &str = "quorate:ended-volume-job";
 const ENDED_KEPT_MS: u64 = 86_400_000;
-/// While pruning fails. Older snapshots then stay in the repository.
+/// Limits `Volume::forgotten`, which grows while pruning fails. Snapshots beyond the limit stay in the repository.
 const FORGOTTEN_MAX: usize = 1000;
 
-/// Jobs whose leftover locks are recognized.
+/// How many recent jobs are remembered, so that their leftover locks can be recognized.
 const RECENT_JOBS_MAX: usize = 20;
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Its id is `CLUSTER/NAME`. It outlasts every copy.
+/// The backup state of a sticky volume. The row's id is `CLUSTER/NAME`. The row outlives all copies of the volume.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Volume {
-    /// The id of its first job. It names its repository at each destination.
+    /// The id of the volume's first job, which names its repository at each destination.
     pub(super) repository: String,
     /// The fingerprint of the key that the repositories' password is derived from.
     pub(super) key: String,
-    /// They override its labels.
+    /// The settings from `quorate volume configure`, which override the labels.
     pub(super) settings: BTreeMap<String, String>,
-    /// The backup labels of its last writer that had any.
+    /// The backup labels of the last writer that had such labels.
     pub(super) labels: BTreeMap<String, String>,
-    /// The generation that continues the newest backup.
+    /// The generation of the copy whose data continues from the newest backup.
     pub generation: u64,
-    /// The oldest first.
+    /// The backups, oldest first.
     pub backups: Vec<Backup>,
-    /// Each is a destination, and a job whose snapshots have yet to be deleted there.
+    /// Pairs of a destination and a job id. The job's snapshots still have to be deleted at that destination.
     pub forgotten: Vec<(String, String)>,
-    /// When the last backup began, whatever came of it.
+    /// When the last backup attempt began, whether or not it succeeded.
     pub attempted_at: Option<Millis>,
     pub failure: Option<String>,
     pub job: Option<String>,
@@ -55,9 +55,9 @@ pub struct Volume {
     /// The start of the newest backup that was forgotten. A destination that cannot delete keeps such backups, and they are not listed again.
     #[serde(default)]
     pub forgotten_through: Millis,
-    /// Its settings when they were last looked at, by which a change is noticed.
+    /// The policy at the last check, for detecting changes.
     pub(super) seen_policy: Option<Policy>,
-    /// The schedules in the labels of the task's other volumes at that time.
+    /// The schedules in the labels of the task's other volumes, at the last check.
     #[serde(default)]
     pub(super) companion_schedules: BTreeSet<String>,
     /// Why the backups may not be what the operator expects. It stays until the operator acknowledges it.
@@ -69,7 +69,7 @@ pub struct Volume {
     pub verify_from: Option<Millis>,
     /// When all backups in its repository were last read back.
     pub verified_at: Option<Millis>,
-    /// Why the last scheduled verification did not end.
+    /// Why the last scheduled verification did not complete.
     pub verify_failure: Option<String>,
 }
 
@@ -78,7 +78,7 @@ impl Resource for Volume {
 }
 
 impl Volume {
-    /// A new one if there is none.
+    /// The volume's record, or a new record if none is stored.
     pub fn record(
         state: &State,
         cluster: &ClusterName,
@@ -125,7 +125,7 @@ impl Volume {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Backup {
-    /// That of its job.
+    /// The id of the job that made the backup.
     pub id: String,
     pub started_at: Millis,
     pub destination: String,
@@ -133,10 +133,10 @@ pub struct Backup {
     pub saved: Saved,
     /// Why it could not be read back.
     pub damage: Option<String>,
-    /// It was made for another volume of the task. Releases before state version 16 read this.
+    /// Whether the backup was made on behalf of another volume of the task. Releases before state version 16 read this.
     pub is_of_companion: bool,
-    /// It never expires: it is the last before the volume was released or got another copy, the state did not know that it was made,
-    /// or it was made by hand before the off-site backup was set up.
+    /// A pinned backup never expires. A backup is pinned if it was the last before the volume was released or got another copy,
+    /// if the state had no record of it, or if it was made by hand before the off-site backup was set up.
     pub is_pinned: bool,
     /// A position in [`Volume::repositories`]; `None` for the volume's first repository.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -147,13 +147,14 @@ pub struct Backup {
     /// The last listing of its bucket or directory lacked its snapshot.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_absent: bool,
-    /// A cluster with the same key file made it, and that cluster is no ancestor of this cluster. It is restored only by its id.
+    /// Whether the backup comes from a cluster that has the same key file but is not an ancestor. Such a backup is restored only
+    /// if its id is named.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_of_other_cluster: bool,
-    /// It does not expire before this time.
+    /// The backup does not expire before this time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kept_until: Option<Millis>,
-    /// It has expired in an ancestor's repository, and waits for the job that deletes it.
+    /// Whether the backup has expired in an ancestor's repository, and waits for the job that deletes it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_expired: bool,
 }
@@ -194,19 +195,19 @@ pub enum JobKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Phase {
-    /// Every job begins with it.
+    /// The first phase of every job.
     Pending,
-    /// Into the repository, while tasks run.
+    /// Copying data into the repository while tasks keep running.
     Copying,
-    /// The same with a consistent result.
+    /// Making a consistent snapshot in the repository.
     BackingUp,
-    /// From the repository into the new copies.
+    /// Loading data from the repository into the new copies.
     Loading,
-    /// From here on, no task starts with the volumes.
+    /// Stopping the tasks. From this phase on, no task starts with the volumes.
     Stopping,
-    /// The new copies are the current ones.
+    /// The new copies have become current, and tasks start with them.
     Starting,
-    /// No task could start with them, so the old ones come back.
+    /// Rolling back to the old copies, because no task could start with the new copies.
     Returning,
     Verifying,
     Pruning,
@@ -216,21 +217,21 @@ pub enum Phase {
 pub struct Job {
     pub cluster: ClusterName,
     pub kind: JobKind,
-    /// The one that was asked for comes first.
+    /// The job's volumes. The requested volume comes first.
     pub volumes: Vec<JobVolume>,
-    /// The commands before and after a backup run in it.
+    /// The task in which the `before` and `after` commands run.
     pub task: Option<TaskId>,
-    /// It does all steps but loading.
+    /// The instance that runs every step except loading.
     pub worker: InstanceId,
-    /// It gets the new copies.
+    /// The instance that receives the new copies.
     pub target: Option<InstanceId>,
-    /// The backup that it reads or deletes.
+    /// The backup that the job reads or deletes.
     pub backup: Option<String>,
     pub started_at: Millis,
     pub phases: Vec<Phase>,
-    /// An index into `phases`, and the number of its step.
+    /// The current phase, as an index into `phases`. It is also the step's number.
     pub at: usize,
-    /// When that phase began.
+    /// When the current phase began.
     pub since: Millis,
     pub is_holding: bool,
     /// When the last task was seen to have stopped.
@@ -243,12 +244,12 @@ pub struct Job {
     pub stopped_ms: Option<u64>,
     #[serde(default)]
     pub options: JobOptions,
-    /// The first of the paths that a restore could not read in full, and the number of all.
+    /// The first few paths that a restore could not read in full, and the total number of such paths.
     #[serde(default)]
     pub skipped: (Vec<String>, u64),
 }
 
-/// What a job does differently on request.
+/// The options of a job.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobOptions {
@@ -266,23 +267,23 @@ impl Resource for Job {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct JobVolume {
-    /// Whose repository is used.
+    /// The volume whose repository the job uses.
     pub name: String,
-    /// Whose copies are. It differs in a restore under another name.
+    /// The volume whose copies the job uses. It differs from `name` in a restore under a new name.
     pub copy_name: String,
-    /// Its destination is that of the backup that the job makes or reads.
+    /// The volume's policy, with the destination of the backup that the job makes or reads.
     pub policy: Policy,
     /// The instance and the generation of the current copy at the start.
     pub from: Option<(InstanceId, u64)>,
-    /// The same of the new copy, once that is reserved.
+    /// The instance and the generation of the new copy, once it is reserved.
     pub to: Option<(InstanceId, u64)>,
     pub saved: Saved,
-    /// What the new copy holds.
+    /// The restic tree that was loaded into the new copy.
     pub loaded_tree: String,
     /// Files of its repository that were lost when pruning began.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_files: Vec<String>,
-    /// Its repository at that destination, as in [`Backup::repository`].
+    /// The repository at the policy's destination, as in [`Backup::repository`].
     pub repository: Option<usize>,
 }
 
@@ -303,12 +304,12 @@ impl Job {
         }
     }
 
-    /// `None` after the last.
+    /// The current phase, or `None` after the last phase.
     pub fn phase(&self) -> Option<Phase> {
         self.phases.get(self.at).copied()
     }
 
-    /// Whose agent has to carry out the present phase.
+    /// The instance whose agent runs the current phase.
     pub fn agent(&self) -> Option<InstanceId> {
         match self.phase()? {
             Phase::Copying | Phase::BackingUp | Phase::Verifying | Phase::Pruning => {
@@ -319,7 +320,7 @@ impl Job {
         }
     }
 
-    /// Running or ended.
+    /// Finds a running or finished job.
     pub fn find(state: &State, id: &str) -> Option<Record<Self>> {
         Record::get(state, id).or_else(|| Record::at(state, &RowKey::new(ENDED_JOB, id)))
     }
@@ -372,7 +373,7 @@ impl Step {
         format!("{instance}/{job}")
     }
 
-    /// That of the present phase.
+    /// The step of the job's current phase.
     pub fn of(state: &State, job: &Record<Job>) -> Option<Record<Self>> {
         Record::get(state, &Self::id(job.data.agent()?, job.id()))
     }

@@ -18,17 +18,17 @@ use super::{choice, destinations};
 
 const VOLUMES_MAX: usize = 32;
 
-/// What is asked for.
+/// A request to start a job.
 #[derive(Default)]
 pub struct Order {
     pub kind: JobKind,
-    /// A restore can name several. The job adds the volumes that belong with them.
+    /// The volumes' names. Only a restore can name several. The job adds the volumes that belong with them.
     pub names: Vec<String>,
-    /// An id or its beginning; otherwise the newest.
+    /// A backup's id, or a prefix of the id. The default is the newest backup.
     pub backup: Option<String>,
     pub new_name: Option<String>,
     pub target: Option<InstanceId>,
-    /// Not chosen as the target.
+    /// The instances that must not be chosen as the target.
     pub excluded: Vec<InstanceId>,
     /// A restore leaves the task's other volumes as they are.
     pub is_alone: bool,
@@ -43,7 +43,7 @@ pub(super) fn refused(why: impl std::fmt::Display) -> Exception {
     Exception::invalid_parameter(format!("Nothing was changed: {why}."))
 }
 
-/// Refuses while a job has the volume.
+/// Fails if a job is running on the volume.
 pub fn check_idle(state: &State, cluster: &ClusterName, name: &str) -> Result<(), Exception> {
     let has_it = |job: &Job| {
         job.cluster == *cluster
@@ -58,7 +58,7 @@ pub fn check_idle(state: &State, cluster: &ClusterName, name: &str) -> Result<()
     })
 }
 
-/// Why the job cannot stop the tasks now. It is asked at the start, and again just before.
+/// Checks that the job may stop the volumes' tasks. Called when the job starts, and again just before it stops them.
 pub fn check_stop(state: &State, job: &Job) -> Result<(), String> {
     let users = Users::of(state, &job.cluster);
     for volume in &job.volumes {
@@ -73,7 +73,7 @@ pub fn check_stop(state: &State, job: &Job) -> Result<(), String> {
         {
             if task.service.is_none() {
                 return Err(format!(
-                    "task {} mounts {name}, and no service would start it again; stop it first",
+                    "task {} mounts {name}, and no service would start the task again; stop the task first",
                     task.id
                 ));
             }
@@ -99,14 +99,15 @@ pub fn check_stop(state: &State, job: &Job) -> Result<(), String> {
         };
         if let Some(other) = users.group(name).into_iter().find(is_left) {
             return Err(format!(
-                "a task mounts {name} with {other}, which would stay on another instance; name both"
+                "a task mounts {name} with {other}, which would stay on another instance; name both volumes"
             ));
         }
     }
     Ok(())
 }
 
-/// Gives the first volume's policy the strictest consistency and the commands of all. Returns the running task in which those run.
+/// Merges the strictest consistency and the commands of all volumes into the first volume's policy. Returns the running task in
+/// which the commands run.
 fn combine(
     state: &State,
     cluster: &ClusterName,
@@ -157,7 +158,7 @@ fn combine(
 }
 
 impl Order {
-    /// The job's id follows from `seed`.
+    /// Validates the request and creates the job. The job's id derives from `seed`.
     pub fn start(
         mut self,
         cx: &Context<'_>,
@@ -216,7 +217,7 @@ impl Order {
             options: self.options,
             skipped: Default::default(),
         };
-        // The task could not start again.
+        // While a copy is in doubt, a task that the job stops could not start again.
         let doubt = job
             .volumes
             .iter()
@@ -267,7 +268,7 @@ impl Order {
         })
     }
 
-    /// Adds the volumes that are one unit with the first.
+    /// Adds the volumes that must be handled together with the first volume.
     fn add_companions(&mut self, state: &State, (cluster, users): (&ClusterName, &Users<'_>)) {
         let holder = |name: &str| state.volume_holder(cluster, name).map(|it| it.id);
         let own = holder(&self.names[0]);
@@ -283,7 +284,7 @@ impl Order {
         others.retain(|name| {
             !self.names.contains(name) && (self.kind == JobKind::Delete || holder(name) == own)
         });
-        // The volume that only keeps services together is empty, and a restore in place leaves it.
+        // A colocation volume only keeps services on one instance. It is empty, so an in-place restore skips it.
         let stays = self.kind == JobKind::Restore && self.target.is_none_or(|it| Some(it) == own);
         others.retain(|name| {
             !(stays && name.ends_with(quorate_resources::extensions::COLOCATION_SUFFIX))
@@ -301,7 +302,7 @@ impl Order {
                 vec![Pending, Copying, Stopping, BackingUp, Pruning]
             }
             JobKind::Backup => vec![Pending, BackingUp, Pruning],
-            // The second round has only what changed during the first.
+            // The second copy transfers only what changed during the first.
             JobKind::Move => vec![
                 Pending, Copying, Loading, Copying, Loading, Stopping, BackingUp, Loading,
                 Starting, Pruning,
@@ -421,7 +422,7 @@ impl Order {
         Ok(())
     }
 
-    /// The worker and the target.
+    /// Chooses the job's worker and target instances.
     fn instances(
         &self,
         state: &State,
@@ -496,7 +497,7 @@ impl Order {
     }
 }
 
-/// Refuses to delete a cluster with backups, which the next one of that name would get.
+/// Rejects the deletion of a cluster that has backups, because a new cluster with the same name would inherit them.
 pub fn check_no_backups(state: &State, cluster: &ClusterName) -> Result<(), Exception> {
     Record::<Volume>::list(state, &format!("{cluster}/")).find(|it| it.data.history().next().is_some()).map_or(Ok(()), |volume| {
 Err(Exception::client(format!("The volume {} has backups. Delete them first with `quorate volume forget`, which needs a container instance in the cluster.", volume.id()))) })

@@ -1,4 +1,4 @@
-//! The steps of jobs in an agent's heartbeats, and what a step lets the agent do with a repository.
+//! Exchanges job steps and their reports in agents' heartbeats, and decides which repository access a step grants.
 
 use quorate_core::ids::InstanceId;
 use quorate_core::{Command, Millis, State, StateVersion};
@@ -16,10 +16,10 @@ use super::policy::{BLOB_STORE, Consistency};
 use super::repository::{Location, is_missing};
 use super::rows::{Backup, Findings, Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
 
-/// Each report of progress is an entry in the log.
+/// The minimum interval between progress reports, because each report is an entry in the Raft log.
 const PROGRESS_EVERY_MS: u64 = 2000;
 
-/// Paths that the record of a restore names.
+/// The maximum number of skipped paths that a restore records.
 const SKIPPED_MAX: usize = 200;
 
 /// The response to a heartbeat.
@@ -151,7 +151,7 @@ fn wire_volume(
         {
             Vec::new()
         }
-        // With none, the agent creates a lost repository again. A directory that seems empty may be a share that is not mounted.
+        // If this list is empty, the agent recreates a lost repository. But a directory that seems empty may be an unmounted share.
         _ => Vec::from_iter(
             backups()
                 .filter(|_| is_external)
@@ -228,7 +228,8 @@ fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option
     })
 }
 
-/// After a longer pause, a balancer's health check would have the task replaced. The kernel answers a TCP check by itself.
+/// The longest pauses that load balancers' health checks tolerate before the task is replaced. TCP checks set no limit, because
+/// the kernel answers them.
 fn tolerated_pauses_s<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = u64> {
     let tasks = state.instance(&job.worker).into_iter().flat_map(|holder| {
         job.volumes
@@ -256,7 +257,7 @@ pub struct Access {
     pub location: Location,
     pub descriptor: Descriptor,
     pub phase: Phase,
-    /// Otherwise the repository belongs to another cluster, or this cluster is a drill.
+    /// False if the repository belongs to another cluster, or if this cluster is a drill.
     pub may_change: bool,
 }
 

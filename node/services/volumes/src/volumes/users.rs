@@ -1,4 +1,5 @@
-//! The services and tasks that mount the sticky volumes of a cluster, and what follows from them.
+//! Finds the services and tasks that mount a cluster's sticky volumes. They determine which volumes belong together, each
+//! volume's backup policy, and where a volume can move.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -23,7 +24,7 @@ const CAPABILITY: &str = "quorate.capability.volume-backups";
 pub struct Users<'a> {
     state: &'a State,
     cluster: &'a ClusterName,
-    /// A task of no service has none.
+    /// Each user's task definition, and its service unless it is a standalone task.
     all: Vec<(&'a TaskDefinition, Option<&'a Service>)>,
 }
 
@@ -69,7 +70,7 @@ impl<'a> Users<'a> {
         self.state.volume_holder(self.cluster, name)
     }
 
-    /// The volume, and those that have to be on one machine with it.
+    /// The volume, and all volumes that must be on the same machine.
     pub(super) fn group(&self, name: &str) -> Vec<String> {
         let (mut group, mut at) = (vec![name.to_owned()], 0);
         while let Some(next) = group.get(at).cloned() {
@@ -86,8 +87,8 @@ impl<'a> Users<'a> {
         group
     }
 
-    /// The backup labels of the volume's writer, since any deployer can define another service that names the volume.
-    /// A writer without any keeps the earlier labels, except for the commands.
+    /// The backup labels of the volume's writer. Only the writer counts, because any deployer can define another service that
+    /// names the volume. If the writer has no backup labels, the earlier labels are kept, except for the commands.
     pub(super) fn labels(&self, name: &str, volume: &Volume) -> Settings {
         let writer = self
             .state
@@ -204,7 +205,7 @@ impl<'a> Users<'a> {
     pub fn policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
         let mut policy = self.declared_policy(name, volume)?;
         if name.ends_with(COLOCATION_SUFFIX) {
-            // It is empty.
+            // A colocation volume is empty.
             policy.schedule = Some("off".to_owned());
         } else if let Some(off_site) = OffSite::of(self.state).filter(|_| policy.schedule.is_none())
         {
@@ -224,13 +225,13 @@ impl<'a> Users<'a> {
     )))
     }
 
-    /// Whether a service would start a task with it.
+    /// Whether a service would start a task that mounts the volume.
     pub fn is_wanted(&self, name: &str) -> bool {
         self.mounting(name)
             .any(|(_, service)| service.is_some_and(|it| it.spec.desired_count > 0))
     }
 
-    /// Why a service of the volume could not run on the instance.
+    /// Checks that the volume's services could run on the instance.
     pub fn check_fit(&self, name: &str, instance: &Instance) -> Result<(), String> {
         if instance.sticky_volumes.contains_key(name) {
             return Ok(());
@@ -289,14 +290,17 @@ impl<'a> Users<'a> {
                     Pool::of(state, &item.provider).is_some_and(|pool| pool.has(instance))
                 })
             {
-                return Err(refused("it is of another capacity provider".to_owned()));
+                return Err(refused(
+                    "the instance belongs to another capacity provider".to_owned(),
+                ));
             }
         }
         Ok(())
     }
 }
 
-/// The policy of one of the `members` that are backed up together. In a shared setting, a command wins over labels, and then the value that keeps more.
+/// The policy of one of the `members` that are backed up together. For a shared setting, `quorate volume configure` takes
+/// precedence over labels. After that, the value that retains more wins.
 pub(super) fn combined_policy(
     own: &[Settings; 2],
     members: &[[Settings; 2]],
@@ -364,12 +368,12 @@ fn host_data(definition: &TaskDefinition) -> Option<String> {
     })
 }
 
-/// Why its agent cannot carry out a step.
+/// Checks that the instance's agent can run a job's step.
 pub fn check_agent(state: &State, instance: &Instance) -> Result<(), String> {
     let why = if !instance.is_reporting() || instance.status == InstanceStatus::Inactive {
         "does not report"
     } else if !instance.attributes.contains_key(CAPABILITY) {
-        "cannot copy volumes; that needs a current agent beside a local Docker engine"
+        "cannot copy volumes; copying needs an up-to-date agent with a local Docker engine"
     } else if !quorate_services_identity::security::has_key(state, instance.id) {
         "has joined without a token; run `quorate join` on its machine"
     } else {

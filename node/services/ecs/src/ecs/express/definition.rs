@@ -8,7 +8,7 @@ use quorate_services_base::json::items;
 use serde_json::{Map, Value, json};
 
 pub const CONTAINER: &str = "Main";
-/// They have the same name in both.
+/// The members that have the same name in an Express request and in a task definition.
 const OF_TASK: [&str; 4] = ["executionRoleArn", "taskRoleArn", "cpu", "memory"];
 const OF_CONTAINER: [&str; 5] = [
     "image",
@@ -72,7 +72,7 @@ json!({"networkMode": "awsvpc", "requiresCompatibilities": ["FARGATE"], "cpu": "
     task
 }
 
-/// The other way.
+/// Converts a task definition back into the members of an Express service.
 pub(super) fn shown(definition: &TaskDefinition) -> Value {
     let task = Value::from(definition.document.object());
     let mut shown = json!({"cpuArchitecture": task["runtimePlatform"]["cpuArchitecture"]});

@@ -1,4 +1,4 @@
-//! What is stored and shown of an Express service. The operations that create one are in `quorate-services`.
+//! The stored form and the responses of Express services. The operations that create them are in `quorate-services`.
 
 pub mod definition;
 pub mod render;

@@ -25,7 +25,7 @@ fn configuration(cx: &Context<'_>, row: &Express, revision: &Revision) -> Option
     Some(shown)
 }
 
-/// The operation's model chooses among the members.
+/// Renders all members of the service. The operation's model selects which members the response keeps.
 pub fn service(cx: &Context<'_>, service: &Service, row: &Express, with_tags: bool) -> Bytes {
     let (key, active) = (
         &service.key,

@@ -1,4 +1,4 @@
-//! What is stored of an Express service, beside the service and its task definitions.
+//! The row that holds an Express service's settings, in addition to its ECS service and task definitions.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use quorate_services_base::records::{Record, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The member of a service's document that marks it.
+/// The member of a service's document that marks the service as an Express service.
 pub const MANAGEMENT: &str = "resourceManagementType";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub struct Express {
     pub scaling: Scaling,
     pub scalable_target: String,
     pub policy: String,
-    /// By deployment. One that UpdateService began has the newest.
+    /// The settings of each deployment. A deployment that UpdateService started uses the newest settings.
     pub settings: BTreeMap<String, Settings>,
     pub newest: Settings,
     pub updated_at: f64,
@@ -31,7 +31,7 @@ impl Resource for Express {
     const KIND: &'static str = "ecs:express-service";
 }
 
-/// The members that are not plain are ARNs.
+/// How traffic reaches the service. Fields that refer to other resources hold ARNs.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ingress {
@@ -43,7 +43,7 @@ pub struct Ingress {
     pub rule: String,
     pub groups: Vec<String>,
     pub certificate: String,
-    /// It was requested for this service alone.
+    /// Whether the certificate was requested for this service alone.
     pub owns_certificate: bool,
 }
 

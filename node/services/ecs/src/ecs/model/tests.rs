@@ -1,4 +1,4 @@
-//! The model as data is whole, and the checker says what AWS would.
+//! Tests that the embedded model is complete, and that validation returns the same errors as AWS.
 
 #![allow(clippy::unwrap_used)]
 
@@ -180,7 +180,7 @@ fn a_key_twice_is_refused() {
     );
 }
 
-/// `serde_json` would read such an object, where it is a document later, as the JSON in its text.
+/// `serde_json` gives its private keys a special meaning: in a stored document, it would later parse the key's string value as JSON.
 #[test]
 fn nobody_speaks_to_the_parser_in_its_own_keys() {
     let labels = r#"{"family":"f","containerDefinitions":[{"dockerLabels":{"a":"1","$serde_json::private::RawValue":"x"}}]}"#;
@@ -236,7 +236,7 @@ fn a_glance_takes_right_inputs_and_no_others() {
         let refused = parse_input("RegisterTaskDefinition", body.as_bytes());
         assert!(refused.is_err(), "{body}");
     }
-    // What it does not know it leaves to those who look closer.
+    // The fast check leaves unknown members to the full validation.
     let newer = container(r#""newInAnotherRelease":1"#);
     assert!(!glance("RegisterTaskDefinition", &newer));
     assert_eq!(

@@ -7,7 +7,7 @@ use quorate_core::{ArnScope, State};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// A capacity provider in an answer.
+/// A capacity provider in a response.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProviderJson {
@@ -26,7 +26,7 @@ pub struct ProviderJson {
 }
 
 impl ProviderJson {
-    /// One that somebody made.
+    /// Renders a provider that a user created.
     pub fn of(
         state: &State,
         arn_scope: &ArnScope,
@@ -52,7 +52,7 @@ impl ProviderJson {
         }
     }
 
-    /// FARGATE or FARGATE_SPOT.
+    /// Renders the built-in provider FARGATE or FARGATE_SPOT.
     pub(crate) fn reserved(arn_scope: &ArnScope, name: &ProviderName) -> Self {
         let is_spot = name.as_str() == ProviderName::FARGATE_SPOT;
         Self {
@@ -68,7 +68,7 @@ impl ProviderJson {
     }
 }
 
-/// Adds the values that hold where none were given.
+/// Fills in the default values.
 fn with_defaults(mut group: Value) -> Value {
     let is_managed = group["managedScaling"]["status"] == "ENABLED";
     let defaults = match is_managed {

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::Nothing;
 use super::service::launch_type;
 
-/// What a caller wants to see beside the usual (`include`).
+/// The optional parts that the request's `include` selects.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Include {
     pub(crate) attachments: bool,
@@ -20,7 +20,7 @@ pub struct Include {
     pub tags: bool,
 }
 
-/// A cluster in an answer.
+/// A cluster in a response.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterJson<'a> {
@@ -86,7 +86,7 @@ impl<'a> ClusterJson<'a> {
     }
 }
 
-/// The settings as given. There is one in ECS, and it is shown also where nobody set it.
+/// The cluster's settings. ECS has a single setting, and returns it even if it was never set.
 fn settings(document: &mut Map<String, Value>) -> Value {
     let given = document.remove("settings");
     given
@@ -103,13 +103,13 @@ fn services_of<'a>(
     all.filter(move |service| service.status == status)
 }
 
-/// Launch types in the order of [`Counts`], by the words that statistics have for them.
+/// The launch types in the order of [`Counts`], with their names in `statistics`.
 const KINDS: [(&str, &str); 3] = [
     ("EC2", "EC2"),
     ("FARGATE", "Fargate"),
     ("EXTERNAL", "External"),
 ];
-/// What our instances are, whatever the caller called them.
+/// The index of EXTERNAL. All of Quorate's instances are external, whatever launch type the caller named.
 const EXTERNAL: usize = 2;
 
 /// A cluster's tasks, counted by launch type.

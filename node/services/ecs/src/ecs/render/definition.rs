@@ -1,6 +1,7 @@
-//! A task definition as Register, Describe and DeregisterTaskDefinition show it: the author's document, what ECS notes on it, and
-//! the defaults that ECS fills in. Terraform compares this echo with what it wrote and replaces the definition where they differ,
-//! so no default is added here that ECS does not add.
+//! Renders a task definition: the registered document, the output-only members, and the defaults that ECS fills in.
+//!
+//! Terraform compares the response with its configuration, and replaces the definition if they differ. So never add a default
+//! that ECS does not add.
 
 use quorate_core::ArnScope;
 use quorate_core::documents::NetworkMode;
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::raw_object::RawObject;
 
-/// The definition in an answer.
+/// The definition in a response.
 pub fn definition<'a>(arn_scope: &ArnScope, definition: &'a TaskDefinition) -> RawObject<'a> {
     let (mut shown, spec) = (RawObject::of(&definition.document), &definition.spec);
     for list in ["volumes", "placementConstraints"] {
@@ -27,7 +28,7 @@ pub fn definition<'a>(arn_scope: &ArnScope, definition: &'a TaskDefinition) -> R
     shown
 }
 
-/// What ECS notes on a definition; output only.
+/// Adds the output-only members.
 fn note(shown: &mut RawObject<'_>, arn_scope: &ArnScope, definition: &TaskDefinition) {
     let needed = definition.spec.requires_attributes.iter();
     let needed: Value = needed.map(|name| json!({ "name": name })).collect();
@@ -69,7 +70,8 @@ fn fill_container(container: &mut RawObject<'_>, mode: NetworkMode) {
     });
 }
 
-/// On a bridge, no host port asks for any, which ECS writes as 0; in other modes it stays as the author left it.
+/// Fills in a port mapping's defaults. In bridge mode, a missing host port means any port, which ECS shows as 0. In other modes
+/// the host port is unchanged.
 fn fill_port(port: &mut RawObject<'_>, mode: NetworkMode) {
     port.fill("protocol", "tcp");
     if mode == NetworkMode::Bridge && !port.has("containerPortRange") {

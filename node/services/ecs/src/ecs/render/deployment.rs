@@ -1,4 +1,4 @@
-//! What deployments and task sets show alike: counts of their tasks, and where they launch.
+//! The members that deployments and task sets share in responses: task counts, and the launch type or strategy.
 
 use quorate_core::State;
 use quorate_core::documents::RevisionSpec;
@@ -6,17 +6,17 @@ use quorate_core::ids::DeploymentId;
 use quorate_core::state::{DesiredStatus, Membership, Service, TaskStatus};
 use serde_json::Value;
 
-/// Tasks of a service, or of one of its deployments. Those that wait for room are pending.
+/// The task counts of a service or of one deployment. Tasks that wait for capacity count as pending.
 #[derive(Clone, Default)]
 pub struct Counts {
     pub running: u64,
     pub pending: u64,
-    /// Those that are not told to stop.
+    /// The tasks that have not been told to stop.
     pub wanted: u64,
 }
 
 impl Counts {
-    /// Of one deployment, or of all.
+    /// Counts the tasks of the deployment `of`, or of the whole service if it is `None`.
     pub fn of(state: &State, service: &Service, of: Option<DeploymentId>) -> Self {
         let mut counts = Self::default();
         for (deployment, last, desired) in tasks(state, service) {
@@ -27,7 +27,7 @@ impl Counts {
         counts
     }
 
-    /// Of all, and of each deployment in the order in which the service has them: one walk for both.
+    /// Counts in one pass the tasks of the whole service and of each deployment, in the service's order.
     pub(super) fn all(state: &State, service: &Service) -> (Self, Vec<Self>) {
         let mut all = Self::default();
         let mut each = vec![Self::default(); service.deployments.len()];
@@ -48,7 +48,7 @@ impl Counts {
     }
 }
 
-/// The tasks of a service that are neither STOPPED nor lost: of which deployment, and how they stand.
+/// The deployment and status of each of the service's tasks that is neither STOPPED nor lost.
 fn tasks<'a>(
     state: &'a State,
     service: &'a Service,
@@ -63,7 +63,7 @@ fn tasks<'a>(
         .chain(waiting.map(move |one| (deployment(&one.new.service), one.last(), one.desired())))
 }
 
-/// `launchType` or `capacityProviderStrategy`: which of the two tasks go by, and what it is.
+/// The name and value of the member that the revision uses: `launchType` or `capacityProviderStrategy`.
 pub(crate) fn launched_on(spec: &RevisionSpec) -> (&'static str, Value) {
     if spec.strategy.is_empty() {
         ("launchType", spec.launch_type.as_str().into())

@@ -1,4 +1,4 @@
-//! An event as EventBridge has it: an envelope, and the object as Describe calls show it, with times as text.
+//! Renders an event in EventBridge's format: an envelope around the object as Describe calls return it, with timestamps as strings.
 
 use jiff::Timestamp;
 use quorate_aws::time::timestamp;
@@ -75,7 +75,7 @@ pub fn event(arn_scope: &ArnScope, point: Point, event: &Event) -> Value {
     })
 }
 
-/// The same on every node, and of one event only.
+/// The event's unique id, which is the same on every node.
 fn id(arn_scope: &ArnScope, point: Point) -> String {
     let name = format!("{}/{}/{point}", arn_scope.account, arn_scope.region);
     let digest = Sha256::digest(name.as_bytes());
@@ -85,7 +85,7 @@ fn id(arn_scope: &ArnScope, point: Point) -> String {
         .to_string()
 }
 
-/// Tags are no part of events.
+/// Renders the object inside an event. Events do not include tags.
 fn object(shown: &impl Serialize, at: Millis) -> Value {
     let mut shown = serde_json::to_value(shown).expect("text keys and finite numbers");
     if let Value::Object(members) = &mut shown {
@@ -139,7 +139,7 @@ fn of_deployment(
     })
 }
 
-/// Times are numbers in the API and texts in events.
+/// Converts timestamps, which are numbers in the API and strings in events.
 fn write_times(value: &mut Value) {
     match value {
         Value::Object(members) => {

@@ -1,4 +1,5 @@
-//! Why an instance takes a task or not, as DescribePlacement and DescribePlan show it. Refusals are those of RunTask.
+//! Renders why each instance can or cannot take a task, for DescribePlacement and DescribePlan. The reason codes are the same as
+//! in RunTask.
 
 use quorate_core::ids::ClusterName;
 use quorate_core::placement::{Advantage, Refused, Row, Rules, Score, Strategy, Winner};
@@ -7,8 +8,7 @@ use quorate_responses::admin;
 
 use crate::ecs::refusals;
 
-const AVOIDED: &str =
-    "It is chosen last: it is impaired, or a task of this revision failed to start there.";
+const AVOIDED: &str = "The instance is chosen last, because it is impaired, or a task of this revision failed to start there.";
 
 /// The rules in words.
 pub fn rules(rules: &Rules) -> admin::PlacementRules {
@@ -20,7 +20,7 @@ pub fn rules(rules: &Rules) -> admin::PlacementRules {
     }
 }
 
-/// A row for each instance: those that take the task, the best first, then the others.
+/// One row for each instance. Eligible instances come first, starting with the best.
 pub fn rows(arn_scope: &ArnScope, cluster: &ClusterName, why: &Explained) -> Vec<admin::Candidate> {
     let rows = why.why.rows.iter();
     rows.map(|one| row(arn_scope, cluster, &why.rules, one))
@@ -47,7 +47,7 @@ fn row(arn_scope: &ArnScope, cluster: &ClusterName, rules: &Rules, row: &Row) ->
     }
 }
 
-/// An instance that does not take it.
+/// The row of an instance that cannot take the task.
 pub fn refused(arn_scope: &ArnScope, cluster: &ClusterName, refused: &Refused) -> admin::Candidate {
     let failure = refusals::failure(refused, cluster, arn_scope);
     admin::Candidate {
@@ -59,7 +59,7 @@ pub fn refused(arn_scope: &ArnScope, cluster: &ClusterName, refused: &Refused) -
     }
 }
 
-/// In the order in which it is compared.
+/// Renders a score's criteria in the order in which they are compared.
 fn of_score(rules: &Rules, score: &Score) -> admin::Score {
     let of = |(strategy, value): (&Strategy, &u64)| admin::StrategyScore {
         strategy: strategy.to_string(),
@@ -78,7 +78,7 @@ fn of_score(rules: &Rules, score: &Score) -> admin::Score {
     }
 }
 
-/// Who wins by what over whom, if any instance takes it.
+/// The chosen instance, the runner-up and the deciding criterion, if any instance can take the task.
 pub fn choice(
     arn_scope: &ArnScope,
     cluster: &ClusterName,
@@ -107,7 +107,7 @@ fn by(winner: &Winner) -> &'static str {
 
 fn reason(rules: &Rules, winner: &Winner) -> String {
     match winner.by {
-        Advantage::Alone => "no other takes it".to_owned(),
+        Advantage::Alone => "no other instance can take the task".to_owned(),
         Advantage::Health => "healthier".to_owned(),
         Advantage::Strategy(place) => match rules.strategies.get(place) {
             Some(strategy) => format!("better by {strategy}"),

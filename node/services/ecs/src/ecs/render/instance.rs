@@ -7,14 +7,14 @@ use serde::Serialize;
 
 use super::{Nothing, text};
 
-/// What a caller wants to see beside the usual (`include`).
+/// The optional parts that the request's `include` selects.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Include {
     pub health: bool,
     pub tags: bool,
 }
 
-/// A container instance in an answer.
+/// A container instance in a response.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceJson<'a> {
@@ -34,7 +34,7 @@ pub struct InstanceJson<'a> {
     health_status: Option<HealthJson>,
 }
 
-/// What an instance says of itself, without a look at anything else.
+/// The members that come from the instance's own record, without other lookups.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct FactsJson<'a> {
@@ -134,7 +134,7 @@ struct AttributeJson<'a> {
     value: Option<&'a str>,
 }
 
-/// A resource: ECS shows the two kinds of number also where neither is meant.
+/// A resource of an instance. ECS returns both kinds of number even if neither applies.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ResourceJson {
@@ -147,7 +147,7 @@ struct ResourceJson {
     string_set_value: Option<Vec<String>>,
 }
 
-/// GPUs are shown where there are any. ECS lists their ids; agents say how many only.
+/// Renders an instance's resources, with GPUs only if it has any. ECS lists GPU ids, but agents report only a count.
 fn resources<'a>(
     cpu_units: u64,
     memory_mib: u64,
@@ -168,7 +168,7 @@ fn resources<'a>(
     four.into_iter().chain(gpus).collect()
 }
 
-/// The API's integers have 32 bits; more CPU or memory than fits is shown as the most that does.
+/// Renders an integer resource. The value saturates, because the API's integers have 32 bits.
 fn integer(name: &'static str, value: u64) -> ResourceJson {
     ResourceJson {
         name,

@@ -20,9 +20,9 @@ use quorate_core::{ArnScope, Millis};
 pub use quorate_services_base::context::{Failure, json_body as body};
 use serde_json::{Value, json};
 
-/// An event as the stream of events has it: one line.
-pub fn event_line(arn_scope: &ArnScope, point: Point, told: &Event) -> Bytes {
-    body(&event::event(arn_scope, point, told))
+/// Renders an event as one line of the event stream.
+pub fn event_line(arn_scope: &ArnScope, point: Point, event: &Event) -> Bytes {
+    body(&event::event(arn_scope, point, event))
 }
 
 /// A list that is always empty here.

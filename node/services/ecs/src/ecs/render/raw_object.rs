@@ -1,5 +1,5 @@
-//! Documents in answers. Most of what an author wrote is shown as he wrote it, and stays the text that it is; read are only the members that are looked into,
-//! changed, or added to.
+//! Edits a stored JSON document for a response without parsing all of it. Most members are returned as the user wrote them, so
+//! they stay raw text. Only the members that are inspected or changed are parsed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-/// An object that begins as a document, with its members in the order of their names.
+/// A JSON object whose values are parsed on demand. Members are sorted by name.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RawObject<'a>(#[serde(borrow)] BTreeMap<&'a str, Part<'a>>);
@@ -18,7 +18,7 @@ pub struct RawObject<'a>(#[serde(borrow)] BTreeMap<&'a str, Part<'a>>);
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Part<'a> {
-    /// JSON that was written before: by the author, or here.
+    /// Serialized JSON, either from the stored document or added here.
     Text(Cow<'a, RawValue>),
     Value(Value),
 }
@@ -36,13 +36,13 @@ impl<'a> RawObject<'a> {
             .expect("a document is an object, and the model's names need no escapes")
     }
 
-    /// Puts a member in, or in the place of what is there.
+    /// Inserts or replaces a member.
     pub(super) fn put(&mut self, member: &'a str, value: impl Into<Value>) {
         self.0.insert(member, Part::Value(value.into()));
     }
 
-    /// The same with a list or an object.
-    pub(super) fn put_whole(&mut self, member: &'a str, value: &impl Serialize) {
+    /// Inserts or replaces a member whose value is a list or an object.
+    pub(super) fn put_serialized(&mut self, member: &'a str, value: &impl Serialize) {
         let text = to_raw_value(value).expect("answers have text keys and finite numbers");
         self.0.insert(member, Part::Text(Cow::Owned(text)));
     }
@@ -51,18 +51,18 @@ impl<'a> RawObject<'a> {
         self.0.contains_key(member)
     }
 
-    /// Puts a member in where there is none.
+    /// Inserts a member only if it is absent.
     pub(super) fn fill(&mut self, member: &'a str, value: impl Into<Value>) {
         let place = self.0.entry(member);
         place.or_insert_with(|| Part::Value(value.into()));
     }
 
-    /// Puts in all members of another object, in the place of those that are there.
+    /// Inserts all members of `other`, replacing members with the same name.
     pub(super) fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
     }
 
-    /// Leaves these members and no others.
+    /// Removes all members except `members`.
     pub(super) fn keep(&mut self, members: &[&str]) {
         self.0.retain(|member, _| members.contains(member));
     }
@@ -71,24 +71,24 @@ impl<'a> RawObject<'a> {
         self.0.remove(member);
     }
 
-    /// An object that the author wrote; an empty one where he wrote none.
+    /// A nested object of the document, or an empty object if the member is absent.
     pub(super) fn object(&self, member: &str) -> Self {
         self.written(member).unwrap_or_default()
     }
 
-    /// Changes an object that the author wrote, if he wrote it.
+    /// Changes a nested object of the document, if it is present.
     pub(super) fn change(&mut self, member: &'a str, change: impl FnOnce(&mut Self)) {
         if let Some(mut object) = self.written::<Self>(member) {
             change(&mut object);
-            self.put_whole(member, &object);
+            self.put_serialized(member, &object);
         }
     }
 
-    /// Changes each object of a list that the author wrote.
+    /// Changes each object in a list of the document.
     pub(super) fn change_each(&mut self, member: &'a str, change: impl FnMut(&mut Self)) {
         if let Some(mut objects) = self.written::<Vec<Self>>(member) {
             objects.iter_mut().for_each(change);
-            self.put_whole(member, &objects);
+            self.put_serialized(member, &objects);
         }
     }
 
@@ -107,7 +107,7 @@ mod tests {
 
     use super::*;
 
-    /// An echo has the bytes that its members would have if all of them were read and written again.
+    /// The output has the same bytes as if the whole document were parsed and serialized again.
     #[test]
     fn an_echo_is_the_document_with_what_was_changed() {
         let mut written = json!({
@@ -121,7 +121,7 @@ mod tests {
         echo.put("size", "7");
         echo.fill("share", 1);
         echo.fill("more", json!([]));
-        echo.put_whole("events", &["e"]);
+        echo.put_serialized("events", &["e"]);
         echo.change("limits", |limits| limits.fill("hard", 2));
         echo.change_each("ports", |port| port.fill("protocol", "tcp"));
         echo.change("nothing", |_| unreachable!("nobody wrote it"));
@@ -133,7 +133,7 @@ mod tests {
         written["ports"][0]["protocol"] = json!("tcp");
         written.as_object_mut().unwrap().remove("options");
         assert_eq!(serde_json::to_string(&echo).unwrap(), written.to_string());
-        // Whoever compares answers reads them as values.
+        // Code that compares responses reads them as `Value`s.
         assert_eq!(json!(echo), written);
     }
 }

@@ -38,8 +38,8 @@ fn add_ends(one: &ServiceDeployment, shown: &mut Value) {
     }
 }
 
-/// A service deployment with all that is known of it.
-pub(crate) fn whole(state: &State, arn_scope: &ArnScope, one: &ServiceDeployment) -> Value {
+/// Renders a service deployment in full.
+pub(crate) fn detailed(state: &State, arn_scope: &ArnScope, one: &ServiceDeployment) -> Value {
     let service = state.service(&one.service);
     let summary = |id: DeploymentId| {
         let counts = service.map(|service| Counts::of(state, service, Some(id)));
@@ -92,7 +92,7 @@ pub(crate) fn whole(state: &State, arn_scope: &ArnScope, one: &ServiceDeployment
     shown
 }
 
-/// What belongs to the service and shows in its deployments: settings, breaker, stage.
+/// Adds the members that come from the service: its deployment settings, circuit breaker and lifecycle stage.
 fn add_settings(state: &State, service: &Service, one: &ServiceDeployment, shown: &mut Value) {
     let document = RawObject::of(&service.document);
     shown["deploymentConfiguration"] = json!(configuration(&document, &service.spec));
@@ -181,7 +181,7 @@ fn weights(
     ))
 }
 
-/// Pauses that the deployment came to, in order.
+/// The lifecycle hooks that the deployment has reached, in order.
 fn hooks(arn_scope: &ArnScope, one: &ServiceDeployment) -> Vec<Value> {
     let shown = one.pauses.iter().map(|pause| {
         let mut shown = json!({
@@ -230,10 +230,10 @@ pub(crate) fn revision(state: &State, arn_scope: &ArnScope, one: &Revision) -> V
     Value::Object(shown)
 }
 
-/// Lists that ECS shows also where they are empty.
+/// Lists that ECS returns even if they are empty.
 const EMPTY_LISTS: &[&str] = &["loadBalancers", "serviceRegistries"];
 
-/// Images of the definition; with the digest that one of the revision's tasks runs, where one runs.
+/// The definition's images. If a task of the revision is running, its image digests are included.
 fn images(state: &State, revision: &Revision) -> Vec<Value> {
     let definition = state.definition(&revision.spec.definition);
     let mut tasks = state.tasks_of(&revision.service);

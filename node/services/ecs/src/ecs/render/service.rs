@@ -1,6 +1,6 @@
 //! A service as CreateService, UpdateService, DeleteService and DescribeServices show it.
 //!
-//! Most of it is what its author wrote, of the service as a whole and of the revision that is PRIMARY; the rest is counted here.
+//! Most members come from the stored documents of the service and of its PRIMARY revision. The rest are computed here.
 
 use std::borrow::Cow;
 
@@ -15,10 +15,10 @@ use super::deployment::{Counts, launched_on};
 use super::raw_object::RawObject;
 use super::task_set::task_set;
 
-/// What our instances are, in ECS's words.
+/// ECS's launch type for self-managed machines, which all of Quorate's instances are.
 const LAUNCH_TYPE_DEFAULT: &str = "EXTERNAL";
 
-/// The service in an answer.
+/// The service in a response.
 pub fn service<'a>(
     state: &'a State,
     arn_scope: &ArnScope,
@@ -47,15 +47,15 @@ pub fn service<'a>(
         "DISABLED"
     };
     shown.put("availabilityZoneRebalancing", rebalancing);
-    shown.put_whole("tags", &super::tags(&service.tags, with_tags));
+    shown.put_serialized("tags", &super::tags(&service.tags, with_tags));
     let deployments: Vec<RawObject<'_>> = (0..)
         .zip(service.deployments.iter().zip(&each))
         .filter(|(_, (one, _))| one.set.is_none())
         .map(|(place, (one, counts))| deployment(state, arn_scope, service, (place, one), counts))
         .collect();
-    shown.put_whole("deployments", &deployments);
+    shown.put_serialized("deployments", &deployments);
     let events: Vec<EventJson<'_>> = state.events_of(key).map(event).collect();
-    shown.put_whole("events", &events);
+    shown.put_serialized("events", &events);
     match spec.controller {
         Controller::Ecs => put_current(&mut shown, state, arn_scope, service, &each),
         Controller::External => {
@@ -67,7 +67,7 @@ pub fn service<'a>(
     shown
 }
 
-/// What its author wrote, of the service and of what is deployed, with what holds where he wrote nothing.
+/// Merges the stored documents of the service and of its revision, and fills in the defaults.
 fn written<'a>(state: &'a State, arn_scope: &ArnScope, service: &'a Service) -> RawObject<'a> {
     let mut shown = RawObject::of(&service.document);
     let configuration = configuration(&shown, &service.spec);
@@ -90,13 +90,13 @@ fn written<'a>(state: &'a State, arn_scope: &ArnScope, service: &'a Service) -> 
     for member in EMPTY_LISTS {
         shown.fill(member, json!([]));
     }
-    // Clients ask for service deployments only where they read this.
+    // Clients request service deployments only if this member is present.
     shown.fill("deploymentController", json!({"type": "ECS"}));
-    shown.put_whole("deploymentConfiguration", &configuration);
+    shown.put_serialized("deploymentConfiguration", &configuration);
     shown
 }
 
-/// Members of documents that the answer has no place for.
+/// Stored members that are not part of the response.
 const NOT_SHOWN: [&str; 6] = [
     "serviceConnectConfiguration",
     "volumeConfigurations",
@@ -106,7 +106,7 @@ const NOT_SHOWN: [&str; 6] = [
     "role",
 ];
 
-/// Lists that ECS shows also where they are empty.
+/// Lists that ECS returns even if they are empty.
 const EMPTY_LISTS: [&str; 4] = [
     "loadBalancers",
     "serviceRegistries",
@@ -114,7 +114,7 @@ const EMPTY_LISTS: [&str; 4] = [
     "placementStrategy",
 ];
 
-/// What is deployed now, and the story of it.
+/// Adds the current service deployment and revisions.
 fn put_current(
     shown: &mut RawObject<'_>,
     state: &State,
@@ -140,11 +140,11 @@ fn put_current(
     });
     let revisions: Vec<RevisionJson> = revisions.collect();
     if !revisions.is_empty() {
-        shown.put_whole("currentServiceRevisions", &revisions);
+        shown.put_serialized("currentServiceRevisions", &revisions);
     }
 }
 
-/// One of `currentServiceRevisions[]`. Here and in events members stand in the order of their names, as they do around them.
+/// An entry of `currentServiceRevisions`. Its fields, like an event's, are sorted by name to match the enclosing object.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct RevisionJson {
@@ -154,7 +154,8 @@ struct RevisionJson {
     running_task_count: u64,
 }
 
-/// The revision that is PRIMARY; of an INACTIVE service, the last one. Under an EXTERNAL controller: the last that was, if any.
+/// The PRIMARY revision, or the last revision of an INACTIVE service. With an EXTERNAL controller, the last revision that was
+/// PRIMARY, if any.
 fn revision<'a>(state: &'a State, service: &Service) -> Option<&'a Revision> {
     if service.spec.controller == Controller::External {
         return state.revision(service.primary_set?);
@@ -164,17 +165,17 @@ fn revision<'a>(state: &'a State, service: &Service) -> Option<&'a Revision> {
     state.revision(primary.or_else(last)?)
 }
 
-/// The launch type of what is deployed; before anything is, what the service's author said.
+/// The deployed revision's launch type. Before the first deployment, the launch type in the service's document.
 pub(crate) fn launch_type<'a>(state: &'a State, service: &Service) -> Cow<'a, str> {
     if let Some(revision) = revision(state, service) {
         return Cow::Borrowed(&revision.spec.launch_type);
     }
-    let said = service.document.object().remove("launchType");
-    let said = said.as_ref().and_then(Value::as_str);
-    Cow::Owned(said.unwrap_or(LAUNCH_TYPE_DEFAULT).to_owned())
+    let requested = service.document.object().remove("launchType");
+    let requested = requested.as_ref().and_then(Value::as_str);
+    Cow::Owned(requested.unwrap_or(LAUNCH_TYPE_DEFAULT).to_owned())
 }
 
-/// `deploymentConfiguration` as given in a service's document, with what holds where nothing was given.
+/// The service's `deploymentConfiguration`, with the defaults filled in.
 pub(crate) fn configuration<'a>(document: &RawObject<'a>, spec: &ServiceSpec) -> RawObject<'a> {
     let mut shown = document.object("deploymentConfiguration");
     shown.put("maximumPercent", spec.maximum_percent);
@@ -194,7 +195,7 @@ pub(crate) fn configuration<'a>(document: &RawObject<'a>, spec: &ServiceSpec) ->
     shown
 }
 
-/// What each deployment shows as its author gave it.
+/// The members that each deployment returns unchanged from its revision's document.
 const OF_DEPLOYMENT: [&str; 4] = [
     "networkConfiguration",
     "platformVersion",
@@ -254,7 +255,7 @@ pub(crate) fn event(event: &ServiceEvent) -> EventJson<'_> {
     }
 }
 
-/// The same for an event wherever and whenever it is shown.
+/// An event's id, which is the same on every node and in every response.
 pub fn event_id(event: &ServiceEvent) -> String {
     let mut hash = Sha256::new();
     hash.update(event.service.to_string());

@@ -13,12 +13,12 @@ use serde_json::{Map, Value, json};
 
 use super::{Nothing, seconds, text};
 
-/// The instance's CPU (ECS's attribute), which tasks repeat.
+/// The attribute for the CPU architecture, which a task copies from its instance.
 const ARCHITECTURE: &str = "ecs.cpu-architecture";
 /// A task has this attribute once for each security group that it names and that does not filter its traffic.
 const UNENFORCED: &str = "quorate.security-group.not-enforced";
 
-/// A task in an answer.
+/// A task in a response.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskJson<'a> {
@@ -71,7 +71,7 @@ pub struct TaskJson<'a> {
 }
 
 impl<'a> TaskJson<'a> {
-    /// A task that was placed, or one that waits.
+    /// Finds and renders a task, whether it is placed or waiting for capacity.
     pub fn find(
         state: &'a State,
         arn_scope: &ArnScope,
@@ -195,7 +195,7 @@ struct ContainerJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     runtime_id: Option<&'a str>,
     last_status: &'static str,
-    /// None for a container that never ran, as in ECS: clients take that for a failure, which it is, and `reason` says of what kind.
+    /// As in ECS, `None` for a container that never ran. Clients correctly treat that as a failure, and `reason` gives the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     exit_code: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -263,7 +263,7 @@ impl BindingJson {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum OverridesJson<'a> {
-    /// Nothing was given.
+    /// The task has no overrides, so only the containers' names are listed.
     Names(NamesJson<'a>),
     Given(Map<String, Value>),
 }

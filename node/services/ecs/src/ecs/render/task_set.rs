@@ -14,10 +14,10 @@ const PARAMETERS: [&str; 4] = [
     "loadBalancers",
     "serviceRegistries",
 ];
-/// Lists that ECS shows also where they are empty.
+/// Lists that ECS returns even if they are empty.
 const EMPTY_LISTS: [&str; 2] = ["loadBalancers", "serviceRegistries"];
 
-/// The task set in an answer. `startedBy` is not in it: ECS does not use it under an EXTERNAL controller.
+/// The task set in a response. `startedBy` is not in it: ECS does not use it under an EXTERNAL controller.
 pub(crate) fn task_set(
     state: &State,
     arn_scope: &ArnScope,

@@ -212,7 +212,7 @@ fn aliases(
     }
 }
 
-/// A proxy tells aliases apart by virtual address and port.
+/// Rejects conflicting aliases. A proxy distinguishes aliases only by virtual address and port.
 fn check_unique(cx: &Context<'_>, key: &ServiceKey, connect: &Connect) -> Result<(), Exception> {
     let others = cx
         .state

@@ -1,4 +1,5 @@
-//! CreateService: a service, checked whole, with its first deployment; under an EXTERNAL controller without one.
+//! CreateService: validates the request, and creates the service with its first deployment. A service with an EXTERNAL controller
+//! starts without a deployment.
 
 use super::{load_balancers, traffic};
 use quorate_aws::exception::Exception;
@@ -20,9 +21,10 @@ use super::{asks, external, is_empty, registries};
 use crate::ecs::strategy::{self, Launch};
 use crate::ecs::{clusters, definitions, launch_volumes, network, refusals, unsupported};
 
-/// ECS: characters of a client token.
+/// ECS's limit on the length of a client token.
 pub(super) const TOKEN_MAX: usize = 36;
-/// What is kept of a service beside its name and tags. ECS has no number for it; this is far above what its shapes hold.
+/// The size limit of a service's stored document, which excludes its name and tags. ECS has no such limit, and valid input stays
+/// far below it.
 const DOCUMENT_MAX_BYTES: usize = 64 * 1024;
 
 #[derive(Default, Deserialize)]
@@ -35,7 +37,7 @@ struct Create {
     tags: Tags,
 }
 
-/// CreateService. The same request again is answered with the service as it is.
+/// Handles CreateService. A repeated request returns the existing service.
 pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let create: Create = input.clone().read()?;
     check_client_token(&create.client_token, TOKEN_MAX)?;
@@ -99,7 +101,7 @@ pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     ))))
 }
 
-/// What a new service deploys.
+/// The first deployment of a new service.
 fn first(
     cx: &Context<'_>,
     (cluster, spec): (&Cluster, &ServiceSpec),
@@ -121,7 +123,8 @@ fn first(
     deployment(cx, of, definition, launch, &of_revision)
 }
 
-/// The service that this request made before, by its token or without one. What only the state can refuse, `apply` refuses.
+/// Finds the service that an earlier attempt of this request created, with or without a client token. Conflicts are left to the
+/// state machine's `apply`.
 fn known(
     cx: &Context<'_>,
     key: &ServiceKey,
@@ -150,7 +153,7 @@ fn known(
     is_same.then(|| made(key.clone()))
 }
 
-/// What holds for the service, and what belongs to the revision; without what has a place of its own.
+/// Splits the input into the service's members and the revision's members. Drops the members that are stored separately.
 fn split(mut input: Input) -> (Map<String, Value>, Map<String, Value>) {
     for member in ["cluster", "serviceName", "tags"] {
         input.take(member);
@@ -173,7 +176,7 @@ pub(super) fn runnable<'a>(cx: &Context<'a>, text: &str) -> Result<&'a TaskDefin
     Ok(definition)
 }
 
-/// What the service's tasks are launched on. A default strategy of the cluster does not concern daemons.
+/// Resolves the service's launch type or strategy. The cluster's default strategy does not apply to daemon services.
 fn launch(
     cx: &Context<'_>,
     cluster: &Cluster,
@@ -196,7 +199,7 @@ fn launch(
     Ok(launch)
 }
 
-/// What the request deploys. Its number follows from the request: a retry deploys the same.
+/// Builds the deployment. Its id derives from the request id, so a retry creates the same deployment.
 pub(super) fn deployment(
     cx: &Context<'_>,
     of: (&ServiceKey, Option<ShiftPlan>),
@@ -221,7 +224,7 @@ pub(super) fn deployment(
 
 pub(super) fn document(members: &Map<String, Value>) -> Result<Document, Exception> {
     let mut members = members.clone();
-    // ECS: two names for one thing, of which it shows this one.
+    // ECS accepts two names for this field, and always returns the name used here.
     let strategies = members.get_mut("placementStrategy");
     for one in strategies
         .and_then(Value::as_array_mut)

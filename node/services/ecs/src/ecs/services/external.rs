@@ -1,4 +1,5 @@
-//! What task sets say, and so a service under an EXTERNAL controller may not. ECS's texts where they are known.
+//! Rejects the members that a service with an EXTERNAL controller cannot have, because its task sets define them. Uses ECS's
+//! messages where they are known.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
@@ -7,7 +8,7 @@ use serde_json::{Map, Value};
 use super::asks;
 use super::spec::{OF_REVISION, refuse_unsupported_revision};
 
-/// What CreateService refuses.
+/// The members that CreateService rejects, each with its error message.
 const NOT_CREATED: [(&str, &str); 4] = [
     ("taskDefinition", "TaskDefinition must be blank"),
     ("loadBalancers", "LoadBalancers must be empty or null."),
@@ -18,7 +19,7 @@ const NOT_CREATED: [(&str, &str); 4] = [
     ),
 ];
 
-/// What UpdateService refuses, in the words of its text.
+/// The members that UpdateService rejects, each with its name in the error message.
 const NOT_UPDATED: [(&str, &str); 5] = [
     ("taskDefinition", "task definition"),
     ("loadBalancers", "load balancers"),
@@ -27,7 +28,7 @@ const NOT_UPDATED: [(&str, &str); 5] = [
     ("platformVersion", "platform version"),
 ];
 
-/// Checks what CreateService says of a revision. The rest of it holds until a task set is PRIMARY.
+/// Validates the revision members of CreateService. The accepted members apply until a task set becomes PRIMARY.
 pub(super) fn check_new(of_revision: &Map<String, Value>) -> Result<(), Exception> {
     if of_revision
         .get(super::connect::MEMBER)
@@ -44,7 +45,7 @@ pub(super) fn check_new(of_revision: &Map<String, Value>) -> Result<(), Exceptio
     }
 }
 
-/// Checks what UpdateService says of a revision, and takes it out of the input: it deploys nothing.
+/// Validates the revision members of UpdateService, and removes them from the input, because the update deploys nothing.
 pub(super) fn check_update(input: &mut Input, is_forced: bool) -> Result<(), Exception> {
     if is_forced {
         return Err(refused("Cannot force a new deployment"));

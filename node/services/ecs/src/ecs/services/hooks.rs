@@ -1,4 +1,5 @@
-//! `lifecycleHooks`: a PAUSE, or in place of a Lambda function a task definition, whose task's exit code decides.
+//! Parses `lifecycleHooks`. A hook is either a PAUSE or a task definition, which replaces ECS's Lambda function. The task's exit
+//! code decides whether the hook succeeds.
 
 use quorate_aws::exception::Exception;
 use quorate_core::StateVersion;
@@ -107,7 +108,7 @@ impl Hook {
         let definition = own.map_or_else(|| runnable(cx, &self.hook_target_arn), Ok)?;
         if let Some(name) = definition.spec.sticky_volumes.first() {
             return Err(Exception::invalid_parameter(format!(
-                "The sticky volume {name} is for one task at a time, so a lifecycle hook cannot use it."
+                "The sticky volume {name} can be mounted by only one task at a time, so a lifecycle hook cannot use it."
             )));
         }
         let details = match &self.hook_details {

@@ -1,4 +1,4 @@
-//! `loadBalancers`: the target groups of a revision's tasks, and which of two a traffic shift uses.
+//! Parses `loadBalancers`: the target groups of a revision's tasks, and which of the two groups a traffic shift moves to.
 
 use quorate_aws::exception::Exception;
 use quorate_core::balancing::rows::transports;
@@ -44,7 +44,7 @@ pub(super) fn balancing(
     check_strategy(strategy.as_ref(), of_revision)?;
     if let (Some(_), Some(name)) = (&strategy, definition.spec.sticky_volumes.first()) {
         return Err(invalid(format!(
-            "The sticky volume {name} is for one task at a time, so the deployment strategy must be ROLLING."
+            "The sticky volume {name} can be mounted by only one task at a time, so the deployment strategy must be ROLLING."
         )));
     }
     // The first deployment of a service has no traffic to take over.
@@ -70,7 +70,7 @@ pub(super) fn balancing(
         let is_served = |(group, it): (&str, &quorate_core::balancing::TargetHealth)| {
             group == target.group && it.status == quorate_core::state::Health::Healthy
         };
-        // One is enough, since a server may open others only for a while.
+        // One open port is enough, because a server may open its other ports only temporarily.
         target.is_optional = has_optional_ports
             && (balancing.targets.iter().any(|it| !it.is_optional) || !healths.any(is_served));
         if balancing
@@ -134,7 +134,8 @@ pub(super) fn check_strategy(
     Ok(())
 }
 
-/// Without `advancedConfiguration` nothing moves the weights, so the group that a shift left without traffic would stay so.
+/// Rejects a target group that an earlier shift left without traffic. Without `advancedConfiguration` nothing changes the
+/// weights, so the group would never get traffic.
 fn check_has_traffic(
     cx: &Context<'_>,
     blue: Option<&Balancing>,
@@ -153,7 +154,7 @@ fn check_has_traffic(
     };
     if target.route.is_none() && routes.any(is_idle) {
         return Err(invalid(format!(
-            "The target group {} has had no traffic since the last deployment. Name the group that has it, or keep advancedConfiguration.",
+            "The target group {} has had no traffic since the last deployment. Name the group that receives the traffic, or keep advancedConfiguration.",
             target.group
         )));
     }

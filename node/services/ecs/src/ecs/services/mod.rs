@@ -1,4 +1,4 @@
-//! Services: how they are named, and what is done with them and their task sets. What is deployed of them is in `rollouts`.
+//! The operations on ECS services and their task sets. Service deployments and revisions are in `rollouts`.
 
 mod connect;
 mod create;
@@ -33,7 +33,7 @@ pub use registries::list_by_namespace;
 pub use spec::DESIRED_MAX;
 pub use update::update;
 
-/// A service of `cluster` by name or ARN; INACTIVE ones included. An ARN of another cluster is a mistake.
+/// Finds a service of `cluster` by name or ARN, even if it is INACTIVE. An ARN of another cluster is an error.
 pub(crate) fn find<'a>(
     cx: &Context<'a>,
     cluster: &Cluster,
@@ -66,7 +66,7 @@ struct Delete {
     force: bool,
 }
 
-/// DeleteService.
+/// Handles DeleteService.
 pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let delete: Delete = input.read()?;
     let cluster = clusters::existing(cx, delete.cluster.as_deref())?;
@@ -82,7 +82,7 @@ struct Answer<'a> {
     service: RawObject<'a>,
 }
 
-/// The answer of CreateService, UpdateService and DeleteService.
+/// Renders the response of CreateService, UpdateService and DeleteService.
 pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Service(key) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
@@ -95,7 +95,7 @@ pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> 
     Ok(render::body(&Answer { service }))
 }
 
-/// Whether a member says nothing.
+/// Whether a member's value is empty.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -105,7 +105,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// Empty texts, lists and objects, which many clients send, ask for nothing.
+/// Whether the request sets `member`. Empty strings, lists and objects, which many clients send, count as unset.
 fn asks(members: &Map<String, Value>, member: &str) -> bool {
     let value = members.get(member);
     value.is_some_and(|value| !is_empty(value) && value != "")

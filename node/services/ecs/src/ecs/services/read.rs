@@ -14,9 +14,9 @@ use crate::ecs::render::raw_object::RawObject;
 use crate::ecs::render::service::{launch_type, service};
 use crate::ecs::render::{self, Failure};
 
-/// ECS: services in one DescribeServices.
+/// ECS's limit on the number of services in one DescribeServices.
 const DESCRIBED_MAX: usize = 10;
-/// ECS: services on a page of ListServices, unless the caller says otherwise.
+/// ECS's default page size for ListServices.
 const PAGE: usize = 10;
 
 #[derive(Default, Deserialize)]
@@ -33,7 +33,7 @@ struct Described<'a> {
     failures: Vec<Failure>,
 }
 
-/// DescribeServices; INACTIVE ones included.
+/// Handles DescribeServices, which also finds INACTIVE services.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let describe: Describe = input.read()?;
     check_list("Services", &describe.services, DESCRIBED_MAX)?;
@@ -77,7 +77,7 @@ struct Listed {
     next_token: Option<String>,
 }
 
-/// ListServices: ACTIVE ones, by name.
+/// ListServices: lists the ACTIVE services, sorted by name.
 pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
     let filter: Filter = input.read()?;
@@ -90,7 +90,7 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
                 &filter.scheduling_strategy,
                 service.spec.scheduling.as_str(),
             )
-            // Our instances are their owners' business.
+            // Only Express services count as managed by ECS.
             && filter.resource_management_type.as_ref().is_none_or(|it| (it == "ECS") == crate::ecs::express::row::is_express(service))
     };
     let services = cx

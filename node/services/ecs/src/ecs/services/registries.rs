@@ -15,10 +15,10 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 pub(super) const MEMBER: &str = "serviceRegistries";
-/// ECS: services on a page, unless the caller says otherwise.
+/// ECS's default page size for ListServicesByNamespace.
 const PAGE: usize = 10;
 
-/// Refuses a registry that does not exist, or whose records the tasks could not fill.
+/// Rejects a registry that does not exist, or whose records the tasks could not fill.
 pub(super) fn check(
     cx: &Context<'_>,
     definition: &TaskDefinition,

@@ -1,4 +1,5 @@
-//! What a caller says of a service, as the scheduler takes it: checked, with ECS's defaults; and what cannot work yet, refused by name.
+//! Converts a service's request members into the scheduler's `ServiceSpec`. Validates them, applies ECS's defaults, and rejects
+//! unsupported members by name.
 
 use super::hooks::{self, Hook};
 use quorate_aws::exception::Exception;
@@ -13,12 +14,12 @@ use quorate_services_base::json::items;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::ecs::placement::Wishes;
+use crate::ecs::placement::PlacementRequest;
 use crate::ecs::{refusals, strategy};
 
-/// More tasks than any cluster here holds; ECS's quota is 5,000.
+/// The upper bound of `desiredCount`, which is more than any cluster can run. ECS's quota is 5,000.
 pub const DESIRED_MAX: i64 = 1_000_000;
-/// More than this many percent mean nothing any more.
+/// The upper bound of a percentage. Larger values would make no difference.
 const PERCENT_MAX: i64 = 10_000;
 
 /// Members that belong to a revision; the others hold for the service as a whole.
@@ -47,7 +48,7 @@ pub(super) struct ServiceSettings {
     deployment_configuration: Configuration,
     health_check_grace_period_seconds: Option<i64>,
     #[serde(flatten)]
-    placement: Wishes,
+    placement: PlacementRequest,
     availability_zone_rebalancing: Option<String>,
     propagate_tags: Option<String>,
     #[serde(rename = "enableECSManagedTags")]
@@ -230,7 +231,7 @@ impl ServiceSettings {
         Ok(())
     }
 
-    /// Who deploys. ECS has no daemons of task sets, and neither breaker nor hooks where nothing is rolled out.
+    /// Validates the deployment controller. As in ECS, an EXTERNAL controller allows no daemon scheduling, circuit breaker or hooks.
     fn controller(&self, scheduling: Scheduling) -> Result<Controller, Exception> {
         let controller = self.deployment_controller.as_ref();
         if controller.is_none_or(|kind| kind.r#type != "EXTERNAL") {
@@ -304,7 +305,7 @@ impl ServiceSettings {
     }
 }
 
-/// What a revision may ask for and cannot have yet. Empty lists and objects, which many clients send, ask for nothing.
+/// Rejects the revision members that Quorate does not support. Empty lists and objects, which many clients send, count as unset.
 pub(super) fn refuse_unsupported_revision(revision: &Map<String, Value>) -> Result<(), Exception> {
     let says = |member: &str| match revision.get(member) {
         None | Some(Value::Null) => false,
@@ -350,9 +351,9 @@ fn refuse(asked: &[(&str, bool)]) -> Result<(), Exception> {
     }
 }
 
-/// ECS: ENABLED unless the caller says otherwise, for services that can rebalance.
-fn rebalances(spec: &ServiceSpec, said: Option<&str>) -> Result<bool, Exception> {
-    match said {
+/// Whether Availability Zone rebalancing is enabled. As in ECS, the default is ENABLED for services that can rebalance.
+fn rebalances(spec: &ServiceSpec, requested: Option<&str>) -> Result<bool, Exception> {
+    match requested {
         Some("ENABLED") if spec.can_rebalance() => Ok(true),
         Some("ENABLED") => Err(Exception::invalid_parameter(
             "Availability Zone rebalancing can only be ENABLED for services with the REPLICA scheduling strategy, the ECS deployment \

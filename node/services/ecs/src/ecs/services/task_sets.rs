@@ -20,7 +20,7 @@ use crate::ecs::render::task_set::task_set;
 use crate::ecs::render::{self, Failure};
 use crate::ecs::{clusters, refusals, strategy};
 
-/// Task sets in one DescribeTaskSets. ECS has no number for it; a service has five.
+/// The maximum number of task sets in one DescribeTaskSets. ECS has no such limit, but a service has at most five task sets.
 const DESCRIBED_MAX: usize = 100;
 
 #[derive(Default, Deserialize)]
@@ -35,7 +35,7 @@ struct Create {
     tags: Tags,
 }
 
-/// Without a value none: clients leave a zero out.
+/// A task set's `scale`. A missing value means zero, because clients omit zeros.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Percent {
@@ -49,7 +49,7 @@ impl Percent {
     }
 }
 
-/// CreateTaskSet: of the whole service unless the caller says how much of it.
+/// Handles CreateTaskSet. The default scale is 100% of the service's desired count.
 pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let create: Create = input.clone().read()?;
     check_client_token(&create.client_token, TOKEN_MAX)?;
@@ -97,7 +97,7 @@ fn of_revision(input: &mut Input) -> Map<String, Value> {
     given.filter_map(|(m, value)| Some((m, value?))).collect()
 }
 
-/// What this request made before. The same token with another input is refused by `apply`.
+/// The task set that an earlier attempt of this request created. `apply` rejects the same token with a different input.
 fn known(cx: &Context<'_>, service: &Service, token: &TaskSetToken) -> Option<TaskSetKey> {
     let (id, known) = cx.state.task_set_made_with(service, &token.token)?;
     (known == token).then(|| key_of(service, id))
@@ -114,7 +114,7 @@ struct Named {
     force: bool,
 }
 
-/// UpdateTaskSet: how much of the service it is.
+/// UpdateTaskSet: changes the task set's scale.
 pub fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let named: Named = input.read()?;
     let service = changeable(cx, &named.cluster, &named.service)?;
@@ -124,7 +124,7 @@ pub fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     })))
 }
 
-/// DeleteTaskSet.
+/// Handles DeleteTaskSet.
 pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let named: Named = input.read()?;
     let service = changeable(cx, &named.cluster, &named.service)?;
@@ -134,7 +134,7 @@ pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     })))
 }
 
-/// UpdateServicePrimaryTaskSet.
+/// Handles UpdateServicePrimaryTaskSet.
 pub fn make_primary(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let named: Named = input.read()?;
     let service = changeable(cx, &named.cluster, &named.service)?;
@@ -158,7 +158,7 @@ struct Described {
     failures: Vec<Failure>,
 }
 
-/// DescribeTaskSets: those that are named, or all of the service.
+/// DescribeTaskSets: returns the named task sets, or all task sets of the service.
 pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let describe: Describe = input.read()?;
     let cluster = clusters::existing(cx, Some(&describe.cluster))?;
@@ -190,7 +190,7 @@ pub fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     Ok(render::body(&described))
 }
 
-/// The service, if task sets of it may be made and changed.
+/// Finds the service, and checks that its task sets may be created and changed.
 fn changeable<'a>(
     cx: &Context<'a>,
     cluster: &str,
@@ -205,7 +205,7 @@ fn changeable<'a>(
     external(service)
 }
 
-/// The service, if it has task sets at all.
+/// Checks that the service has an EXTERNAL controller, which task sets require.
 fn external(service: &Service) -> Result<&Service, Exception> {
     match service.spec.controller {
         Controller::External => Ok(service),
@@ -231,7 +231,7 @@ fn key(cx: &Context<'_>, service: &Service, text: &str) -> Result<TaskSetKey, Ex
     key.map_err(|_| Exception::invalid_parameter("Task Set Identifier is invalid"))
 }
 
-/// A task set of the service that has to be there.
+/// Finds a task set of the service, or fails.
 fn existing(cx: &Context<'_>, service: &Service, text: &str) -> Result<TaskSetKey, Exception> {
     let key = key(cx, service, text)?;
     if key.service == service.key && service.task_set(key.id).is_some() {
@@ -247,7 +247,7 @@ struct Answer {
     task_set: Value,
 }
 
-/// The answer of all that change a task set.
+/// Renders the response of every operation that changes a task set.
 pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::TaskSet(key) = &outcome.reply else {
         return Err(outcome.unexpected_reply());

@@ -1,4 +1,5 @@
-//! UpdateService: what is said changes, the rest stays; a new deployment where what is deployed changes, or where one is wanted.
+//! UpdateService changes only the members that the request sets. It starts a deployment if the revision changes, or if the caller
+//! forces one.
 
 use super::{connect, load_balancers, traffic};
 use quorate_aws::exception::{Exception, Kind};
@@ -15,7 +16,7 @@ use serde_json::{Map, Value};
 use super::create::{deployment, document, runnable};
 use super::spec::{OF_REVISION, ServiceSettings, refuse_unsupported_revision};
 use super::{asks, external, is_empty, named, registries};
-use crate::ecs::strategy::{self, RecentEvent};
+use crate::ecs::strategy::{self, StrategyChange};
 use crate::ecs::{clusters, definitions, launch_volumes, network, refusals, unsupported};
 
 #[derive(Default, Deserialize)]
@@ -27,7 +28,7 @@ struct Update {
     force_new_deployment: bool,
 }
 
-/// UpdateService.
+/// Handles UpdateService.
 pub fn update(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let update: Update = input.clone().read()?;
     let cluster = clusters::named(cx, update.cluster.as_deref())?;
@@ -90,7 +91,7 @@ pub fn update(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     ))))
 }
 
-/// The service's document with what the caller says in place of what was said before; deployment settings one by one.
+/// Merges the request into the service's stored document. Deployment settings are merged member by member.
 fn merged(service: &Service, given: &Map<String, Value>) -> Map<String, Value> {
     const NESTED: &str = "deploymentConfiguration";
     let mut all = service.document.object();
@@ -107,7 +108,7 @@ fn merged(service: &Service, given: &Map<String, Value>) -> Map<String, Value> {
     all
 }
 
-/// The deployment that the update starts, if it starts one; takes its members out of the input.
+/// The deployment that the update starts, if any. Removes the revision's members from the input.
 fn deploys(
     cx: &Context<'_>,
     (cluster, service): (&Cluster, &Service),
@@ -121,20 +122,20 @@ fn deploys(
         }
     }
     refuse_unsupported_revision(&given)?;
-    let said = strategy::of_update(cx, &mut given)?;
+    let strategy_change = strategy::of_update(cx, &mut given)?;
     let Some(revision) = current(cx, service) else {
         return Ok(None);
     };
     let wanted = update.task_definition.as_deref().filter(|t| !t.is_empty());
     let definition = match wanted {
         Some(text) => runnable(cx, text)?,
-        // What runs may go on running, also when it was deregistered meanwhile.
+        // The service may keep its current definition, even if that definition was deregistered.
         None => definitions::exact(cx, &revision.spec.definition)?,
     };
     let mut all = revision.document.object();
     let had_strategy = !revision.spec.strategy.is_empty();
-    let loses_strategy = said == RecentEvent::None && had_strategy;
-    if said == RecentEvent::Strategy {
+    let loses_strategy = strategy_change == StrategyChange::None && had_strategy;
+    if strategy_change == StrategyChange::Strategy {
         all.remove("launchType");
     } else if loses_strategy {
         all.remove("capacityProviderStrategy");
@@ -146,7 +147,7 @@ fn deploys(
         );
     }
     if definition.spec.network_mode != NetworkMode::Awsvpc {
-        // What was said of a network goes with the definition that had one.
+        // The old network configuration is dropped with the definition that needed it.
         all.remove(network::MEMBER);
     }
     if let Some(Value::Array(volumes)) = all.get_mut(launch_volumes::MEMBER) {

@@ -1,4 +1,4 @@
-//! A task in PROVISIONING, or one that was stopped in it: on no instance, with nothing running.
+//! Renders a task that is in PROVISIONING, or was stopped in that status. Such a task has no instance and no running containers.
 
 use quorate_core::ArnScope;
 use quorate_core::command::NewContainer;
@@ -7,7 +7,7 @@ use quorate_core::state::{Health, WaitingTask};
 use super::{ContainerJson, OverridesJson, TaskJson, text};
 
 impl<'a> TaskJson<'a> {
-    /// A task that waits for room, or was stopped while it did.
+    /// Renders a task that is waiting for capacity, or was stopped while waiting.
     pub(in super::super) fn waiting(
         arn_scope: &ArnScope,
         task: &'a WaitingTask,
