@@ -1,7 +1,7 @@
 name: clock-jump
 description: >-
-  The wall clock of the leader is ahead, then that of a follower an hour behind. Leases, elections and silence are not measured by it. (The cluster's own time
-  never goes back: after a clock that was ahead it goes on at half its pace, and so do deployments.)
+  Sets the leader's wall clock forward, then sets a follower's clock back by an hour. Leases, elections and agent timeouts must be unaffected.
+  Cluster time never goes back, so after a forward jump it advances at half speed, which also slows deployments.
 steadyState:
   - probe: api
     tolerate: 10s

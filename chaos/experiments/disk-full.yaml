@@ -1,5 +1,5 @@
 name: disk-full
-description: The leader's disk is full, then a follower's cannot be synced. A node that cannot keep its promises has to stop by itself, and comes back when there is room.
+description: Fills the leader's disk, then makes a follower's fsyncs fail. A node that cannot store data durably must exit, and must recover once its disk works again.
 steadyState:
   - probe: api
     tolerate: 15s

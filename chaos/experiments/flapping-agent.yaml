@@ -1,5 +1,5 @@
 name: flapping-agent
-description: The connection of two agents comes and goes every few seconds, and one agent is killed in between. Their tasks go on; none may be started twice.
+description: Disconnects two agents every few seconds, and kills one agent in between. Their tasks must keep running, and no task may start twice.
 steadyState:
   - probe: api
     tolerate: 5s

@@ -1,5 +1,5 @@
 name: leader-kill
-description: The leader is killed. Another node has to lead within seconds, no call that was answered may be lost, and no task or request through a balancer may notice.
+description: Kills the leader. Another node must take over within seconds, no acknowledged write may be lost, and tasks and load-balanced requests must be unaffected.
 steadyState:
   - probe: api
     tolerate: 10s

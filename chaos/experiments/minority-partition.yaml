@@ -1,5 +1,5 @@
 name: minority-partition
-description: Two nodes of five, the leader among them, can talk to nobody else. The other three have to go on; what the two accept, nobody may be told.
+description: Partitions two of five nodes, including the leader, from the rest. The other three must keep serving, and the minority must not acknowledge any write.
 steadyState:
   - probe: api
     tolerate: 12s

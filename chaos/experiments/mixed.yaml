@@ -1,5 +1,5 @@
 name: mixed
-description: Faults of every kind, drawn by lot, some of them at the same time, and never more than a minority of the nodes away. `soak` runs this again and again.
+description: Injects random faults of every kind, some at the same time, while keeping a majority of the nodes available. `soak` runs this experiment repeatedly.
 steadyState:
   - probe: api
     tolerate: 20s
@@ -24,6 +24,6 @@ actions:
   kill-agent: {actionId: agent:kill, targets: {agents: COUNT(2)}, parameters: {restartAfter: 500ms..8s}, weight: 3}
   kill-machine: {actionId: agent:machine-kill, targets: {agents: random}, parameters: {restartAfter: 2s..8s}, weight: 2}
   pause-agent: {actionId: agent:pause, targets: {agents: random}, duration: 1s..12s}
-  # An agent that has just asked to be registered says nothing for five seconds: in a shorter cut there may be no packet to drop.
+  # An agent sends nothing for five seconds after a registration request, so a shorter partition might drop no packets.
   cut-agents: {actionId: agent:partition, targets: {agents: PERCENT(50)}, duration: 7s..15s, weight: 2}
 recoverWithin: 60s

@@ -1,5 +1,5 @@
 name: one-way
-description: The leader is not heard, but hears; then a leader hears nothing, but is heard. Both times the others have to find out and elect another one.
+description: Drops the leader's outgoing packets, then the next leader's incoming packets. Both times, the other nodes must elect a new leader.
 steadyState:
   - probe: api
     tolerate: 15s

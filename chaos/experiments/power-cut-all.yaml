@@ -1,5 +1,5 @@
 name: power-cut-all
-description: All nodes lose power at the same moment, with what their disks had not yet written. When power is back, every call that was answered has to be there.
+description: Cuts the power of all nodes at once, losing their unflushed writes. Every acknowledged write must still exist when power returns.
 allowQuorumLoss: true
 steadyState:
   - probe: api

@@ -1,5 +1,5 @@
 name: rolling-kill
-description: Every node is killed once, one after the other, in an order that is drawn. Each has to be back before the next one goes.
+description: Kills every node once, in random order. Each node must recover before the next is killed.
 steadyState:
   - probe: api
     tolerate: 10s

@@ -1,5 +1,5 @@
 name: slow-disk
-description: The disks of a follower and then of the leader write a tenth of a mebibyte a second. One slow disk may not hold up a majority of fast ones.
+description: Limits disk writes to about 0.1 MiB/s, first on a follower and then on the leader. One slow disk must not hold up a majority with fast disks.
 steadyState:
   - probe: api
     tolerate: 15s

@@ -1,5 +1,5 @@
 name: slow-fsync
-description: Every fsync of every node takes 150 ms longer, as on hard disks or throttled volumes. The cluster has to serve, and to replace a killed leader.
+description: Delays every fsync on every node by 150 ms, as on hard disks or throttled volumes. The cluster must keep serving, and must replace a killed leader.
 steadyState:
   - probe: api
     tolerate: 10s

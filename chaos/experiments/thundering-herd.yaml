@@ -1,5 +1,5 @@
 name: thundering-herd
-description: All agents lose their connections, then the leader is killed, then all agents come back at once. That may not bring down the new leader, nor lose a task.
+description: Disconnects all agents, kills the leader, then reconnects all agents at once. The new leader must stay up, and no task may be lost.
 cluster: {nodes: 5, agents: 24, lostAfterS: 30}
 steadyState:
   - probe: api

@@ -1,5 +1,5 @@
 name: upgrade-under-fire
-description: Node after node is stopped and started from the next version (--next-binary), while agents are killed and packets get lost. Clients may not notice.
+description: Upgrades the nodes one at a time to --next-binary while killing agents and dropping packets. Clients must be unaffected.
 steadyState:
   - probe: api
     tolerate: 10s

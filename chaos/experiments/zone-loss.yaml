@@ -1,5 +1,5 @@
 name: zone-loss
-description: All machines of one zone lose their connection to the others, nodes and agents, for longer than agents may be silent. Services have to be whole again elsewhere.
+description: Partitions all nodes and agents of one zone until their tasks are considered lost. Services must return to their desired count in the other zones.
 cluster: {nodes: 5, agents: 9, lostAfterS: 8}
 steadyState:
   - probe: api

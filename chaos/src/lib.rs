@@ -1,18 +1,30 @@
-//! Real clusters of real processes, and what can be done to them: started, killed, paused, cut off, deprived of disk and power, from outside.
+//! Starts local clusters of real Quorate processes, injects faults, and checks that the clusters behave correctly.
 //!
-//! Everything here is a black box test tool: it knows the product's command line and its public API, nothing within.
-//! [`workload`] calls it while things go wrong, [`witness`] writes down what else is to be seen, and [`report`] judges the history of that and shows it.
-//! Callers are the `quorate-chaos` command line and the integration tests, which drive one and the same [`cluster`].
+//! This is a black-box test tool that drives Quorate through its command line and public API. The `quorate-chaos` binary and the
+//! integration tests both use it.
 //!
-//! An [`experiment`] is read, a [`plan`] is drawn from it, a [`run`] carries it out by means of injectors ([`inject`]).
+//! A run has these stages:
+//!
+//! 1. [`experiment`] parses a file that describes faults and health probes.
+//! 2. [`plan`] uses a seed to turn the experiment into an exact schedule.
+//! 3. [`run`] executes the plan on a [`cluster`], using [`inject`] for the faults. Meanwhile [`workload`] sends API requests and
+//!    [`observer`] watches nodes and containers. All events are recorded in the run's *history*.
+//! 4. [`report`] checks the history against the invariants of `quorate_judge` and writes the results.
+//!
+//! A *member* is a node (`n1`, `n2`, ...) or an agent (`a1`, `a2`, ...). A *machine* is a set of Linux namespaces that isolates
+//! one member. Start reading at [`run::carry_out`].
 
 pub mod application;
 pub mod cluster;
 pub mod experiment;
 pub mod inject;
 pub mod library;
+pub mod observer;
 pub mod plan;
 pub mod report;
 pub mod run;
-pub mod witness;
 pub mod workload;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::observer as witness;

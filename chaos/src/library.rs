@@ -1,9 +1,9 @@
-//! The ready experiments, which are files like anybody's, built in.
+//! The built-in experiments. They are ordinary experiment files that are embedded in the binary.
 
-/// A ready experiment.
+/// A built-in experiment.
 #[derive(Clone, Copy, Debug)]
-pub struct Ready {
-    /// What `run` knows it by.
+pub struct BuiltIn {
+    /// The experiment's name on the command line.
     pub name: &'static str,
     /// The file's text.
     pub text: &'static str,
@@ -11,12 +11,12 @@ pub struct Ready {
 
 macro_rules! ready {
     ($($name:literal),* $(,)?) => {
-        &[$(Ready { name: $name, text: include_str!(concat!("../experiments/", $name, ".yaml")) }),*]
+        &[$(BuiltIn { name: $name, text: include_str!(concat!("../experiments/", $name, ".yaml")) }),*]
     };
 }
 
-/// All of them.
-pub const READY: &[Ready] = ready![
+/// All built-in experiment files.
+pub const BUILT_IN: &[BuiltIn] = ready![
     "leader-kill",
     "rolling-kill",
     "minority-partition",
@@ -33,38 +33,42 @@ pub const READY: &[Ready] = ready![
     "mixed",
 ];
 
-impl Ready {
-    /// The one of this name.
+impl BuiltIn {
+    /// Looks up a built-in experiment by name.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
-        READY.iter().find(|ready| ready.name == name)
+        BUILT_IN.iter().find(|ready| ready.name == name)
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{BUILT_IN as READY, BuiltIn as Ready};
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::experiment::read;
-    use crate::plan::{Census, draw};
+    use crate::plan::{Roster, draw};
 
     #[test]
-    fn every_ready_experiment_is_right_whatever_is_drawn() {
-        for ready in READY {
+    fn built_in_experiments_give_valid_plans_for_many_seeds() {
+        for ready in BUILT_IN {
             let file = format!("{}.yaml", ready.name);
             let experiment =
                 read(&file, ready.text).unwrap_or_else(|problems| panic!("{problems}"));
             assert_eq!(experiment.name, ready.name);
             assert!(
                 !experiment.description.is_empty(),
-                "{file} says what it shows"
+                "{file} has no description"
             );
-            let census = Census::of_size(experiment.frame.cluster);
+            let roster = Roster::of_size(experiment.frame.cluster);
             for seed in 0..200 {
-                let plan = draw(&experiment, seed, &census)
+                let plan = draw(&experiment, seed, &roster)
                     .unwrap_or_else(|problems| panic!("{file}, seed {seed}: {problems:?}"));
                 assert!(
                     !plan.steps.is_empty(),
-                    "{file}, seed {seed}: nothing is done"
+                    "{file}, seed {seed}: the plan has no steps"
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! The command line of the chaos tool: parses, runs, and turns the outcome into an exit code.
+//! The `quorate-chaos` binary: parses the command line, runs the command, and turns its result into an exit code.
 
 mod cli;
 
@@ -14,7 +14,7 @@ fn main() -> ExitCode {
     match cli::run(cli::Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Not `eprintln!`, which panics where nobody reads it any more.
+            // `eprintln!` would panic if standard error is a closed pipe.
             let _ = writeln!(std::io::stderr(), "quorate-chaos: {failure}");
             ExitCode::from(failure.code())
         }

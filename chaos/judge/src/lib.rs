@@ -1,14 +1,22 @@
-//! What happened to a cluster, and whether it may have happened.
+//! Checks the recorded history of a test run against Quorate's invariants. Both `quorate-chaos` and the simulation use this crate.
 //!
-//! [`history`] is the form in which runs are written down, simulated ones and real ones alike. [`promises`] judge what can be judged by
-//! what clients, nodes and agents say from outside. What needs the replicated state itself is judged where that is at hand: in the simulation.
-//! [`Court`] hands the history of a real run to them and gives a [`Verdict`].
-//! Nothing here starts, calls or waits for anything.
+//! - A *history* is the list of a run's events: API calls, faults, and changes of nodes and containers. See [`history`].
+//! - An *invariant* is a property that every history must have. Each has a number, such as I3. See [`invariants`].
+//! - An *incarnation* is one process of a node or agent, from its start to its exit.
+//!
+//! The invariants here use only what can be observed from outside the cluster. Invariants that need the replicated state are in
+//! the simulation. This crate starts no processes and makes no network calls.
+//!
+//! Start reading at [`Checker`], which feeds a history to the invariants and returns a [`Verdict`].
 
-mod court;
+mod checker;
 pub mod history;
-pub mod promises;
+pub mod invariants;
 mod verdict;
 
-pub use court::Court;
-pub use verdict::{About, Counts, Ruling, Verdict};
+pub use checker::Checker;
+pub use verdict::{About, Counts, InvariantResult, Verdict};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{Checker as Court, InvariantResult as Ruling, invariants as promises};

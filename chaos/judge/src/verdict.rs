@@ -1,4 +1,4 @@
-//! What came of judging a run: for people a few lines, for programs JSON.
+//! The result of checking a run. It can be displayed as a text summary or serialized as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,86 +6,86 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::history::{Call, Event, Outcome, What};
-use crate::promises::Broken;
+use crate::invariants::Violation;
 
-/// What came of judging a run.
+/// The result of checking a run against all invariants.
 #[derive(Clone, Debug, Serialize)]
 pub struct Verdict {
-    /// Which run.
+    /// Identifies the run.
     pub about: About,
-    /// Seconds from its begin to the last that is known of it.
+    /// Seconds from the start of the run to its last event.
     pub lasted_s: f64,
-    /// What happened, in numbers.
+    /// Totals of calls, faults and containers.
     pub counts: Counts,
-    /// What each promise says.
-    pub rulings: Vec<Ruling>,
+    /// The result for each invariant.
+    pub rulings: Vec<InvariantResult>,
 }
 
-/// Which run it was.
+/// The name, seed and cluster size of a run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct About {
-    /// What was tried.
+    /// The name of the experiment.
     pub name: String,
-    /// What its plan was drawn from.
+    /// The seed from which the fault plan was generated.
     pub seed: u64,
-    /// The command that does it all again.
+    /// The command that repeats the run.
     pub repeat: String,
     /// How many nodes there were.
     pub nodes: u32,
     /// How many agents there were.
     pub agents: u32,
-    /// When it began, in seconds since 1970.
+    /// When the run began, in seconds since the Unix epoch.
     pub began_at: u64,
-    /// Whether nobody could see what ran on the agents' hosts.
+    /// Whether the containers on the agents' hosts went unobserved.
     pub hides_containers: bool,
 }
 
-/// What happened, in numbers.
+/// Totals of a run's calls, faults and containers.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Counts {
     /// Calls that clients sent.
     pub calls: u64,
-    /// Those that succeeded.
+    /// Calls that succeeded.
     pub succeeded: u64,
-    /// Those that were refused for good.
+    /// Calls that were rejected with a client error.
     pub refused: u64,
-    /// Those that failed with an answer: some of them may have been carried out.
+    /// Calls that failed with a server error. Some may have taken effect.
     pub failed: u64,
-    /// Those for which no node took a connection: they changed nothing.
+    /// Calls that could not connect, and so had no effect.
     pub not_sent: u64,
-    /// Those that were never answered: they may have been carried out.
+    /// Calls that got no response. They may have taken effect.
     pub unanswered: u64,
-    /// By kind: faults that began.
+    /// The number of injected faults of each kind.
     pub faults: BTreeMap<String, u64>,
-    /// Faults of which nothing shows that they had an effect.
+    /// Faults that ended without evidence of an effect.
     pub faults_without_effect: u64,
     /// Containers that started.
     pub containers: u64,
 }
 
-/// What one promise says.
+/// The result of checking one invariant.
 #[derive(Clone, Debug, Serialize)]
-pub struct Ruling {
-    /// Its name.
+pub struct InvariantResult {
+    /// The invariant's name.
     pub name: &'static str,
-    /// What is promised.
+    /// The property that must hold.
     pub says: &'static str,
-    /// What it does not look at.
+    /// The cases that are deliberately not checked.
     pub leaves_out: &'static str,
-    /// How often there was something to judge. Where there was nothing, nothing is said.
+    /// The number of checks made. If it is 0, the run says nothing about this invariant.
     pub looked: u64,
-    /// How often there was something to judge, and it was not judged, because there was too much of it.
+    /// The number of checks that were skipped because they would have been too expensive.
     pub passed_over: u64,
-    /// Whether it would also say something of what runs on the agents' hosts, and nobody could look there.
+    /// Whether the invariant also covers containers, which this run could not observe.
     pub lacks_hosts: bool,
-    /// How often it was broken.
+    /// The number of violations.
     pub broken: u64,
-    /// How, the first times.
-    pub findings: Vec<Broken>,
+    /// The earliest violations.
+    pub findings: Vec<Violation>,
 }
 
-impl Ruling {
-    /// What came of it: `kept`, `broken`, `not seen` where there was nothing to judge, or `in part` where some of it could not be looked at.
+impl InvariantResult {
+    /// The status label for reports: `kept`, `broken`, `not seen` (no checks were made) or `in part` (containers were not observed).
     #[must_use]
     pub fn word(&self) -> &'static str {
         match (self.broken, self.looked) {
@@ -98,21 +98,21 @@ impl Ruling {
 }
 
 impl Verdict {
-    /// Whether no promise was broken.
+    /// Whether no invariant was violated.
     #[must_use]
     pub fn is_kept(&self) -> bool {
         self.rulings.iter().all(|ruling| ruling.broken == 0)
     }
 
-    /// Whether a promise would also say something of what runs on the agents' hosts, and nobody could look there.
+    /// Whether any invariant was only partly checked because the run could not observe containers.
     #[must_use]
     pub fn lacks_hosts(&self) -> bool {
         self.rulings.iter().any(|ruling| ruling.lacks_hosts)
     }
 
-    /// The first that was broken, by the time at which it was seen.
+    /// The earliest violation of any invariant.
     #[must_use]
-    pub fn first_broken(&self) -> Option<&Broken> {
+    pub fn first_broken(&self) -> Option<&Violation> {
         let all = self.rulings.iter().flat_map(|ruling| &ruling.findings);
         all.min_by_key(|broken| broken.at)
     }
@@ -189,7 +189,7 @@ impl fmt::Display for Verdict {
         )?;
         writeln!(
             f,
-            "{calls} calls: {succeeded} succeeded, {refused} refused, {failed} failed, {not_sent} found no node, {unanswered} without an answer\n"
+            "{calls} calls: {succeeded} succeeded, {refused} rejected, {failed} failed, {not_sent} could not connect, {unanswered} got no response\n"
         )?;
         for ruling in &self.rulings {
             let word = match ruling.word() {
@@ -203,17 +203,17 @@ impl fmt::Display for Verdict {
             )?;
             match ruling.passed_over {
                 0 => writeln!(f)?,
-                count => writeln!(f, " ({count} more were passed over)")?,
+                count => writeln!(f, " ({count} more checks were skipped)")?,
             }
         }
         let Some(first) = self.first_broken() else {
             if self.lacks_hosts() {
                 return write!(
                     f,
-                    "\nno promise was broken, but what runs on the hosts, in Docker, was not looked at"
+                    "\nNo invariant was broken, but the Docker containers on the hosts were not checked."
                 );
             }
-            return write!(f, "\nevery promise was kept");
+            return write!(f, "\nAll invariants held.");
         };
         let broken = self
             .rulings
@@ -222,7 +222,7 @@ impl fmt::Display for Verdict {
             .count();
         write!(
             f,
-            "\n{broken} promises were broken; first {first}\nagain: {}",
+            "\nBroken invariants: {broken}. First violation: {first}\nTo repeat the run: {}",
             self.about.repeat
         )
     }

@@ -1,4 +1,7 @@
-//! The faults, in their order. Each does its harm, checks what an operator sees meanwhile, and repairs what an operator would.
+//! The faults of the `application` experiment, in the order in which they run.
+//!
+//! Each function injects a fault, checks what an operator would see, and makes the repairs that an operator would make. It
+//! returns the disruption that the fault is allowed to cause.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,9 +45,10 @@ fn partition(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
     (site.operator, load.record().avoided) = (others[0], Some(cut));
     site.machines.set_link(cut, false)?;
     site.wait_s(3 * LOST_AFTER_S)?;
-    site.until("the web service is whole on the other machines", || {
-        site.runs_exactly(&others, SERVICES[0])
-    })?;
+    site.until(
+        "the other machines run all tasks of the web service",
+        || site.runs_exactly(&others, SERVICES[0]),
+    )?;
     status_shows(site, DATABASE)?;
     if !site
         .quorate(&format!("volume release {VOLUME}"))
@@ -56,7 +60,7 @@ fn partition(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
     }
     site.machines.set_link(cut, true)?;
     site.until("the tasks have moved back", || {
-        // Until the machine has stopped the tasks that were replaced, there is one too many.
+        // There is one task too many until the reconnected machine has stopped the tasks that were replaced.
         for service @ (family, _) in [SERVICES[0], SERVICES[2]] {
             if !(site.runs_exactly(&ADDRESSES, service)?
                 && site.runs_exactly(&[cut], (family, 1))?)
@@ -82,7 +86,7 @@ fn docker_restart(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
     Ok(Unavoidable::default())
 }
 
-/// All firewall rules of a machine vanish, and then one of its tasks ends.
+/// Flushes all firewall rules of a machine, and then stops one of its tasks.
 fn firewall_flush(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
     let flushed = site.database()?;
     let ended = site.running(flushed, BRIDGED)?;
@@ -111,7 +115,7 @@ fn firewall_flush(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
     })
 }
 
-/// A snapshot of the database's machine boots beside it, with the identities of its node and its agent.
+/// Boots a snapshot of the database's machine alongside the original, with the same node and agent identities.
 fn clone(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
     const CLONE: &str = "10.0.0.9";
     let original = site.database()?;
@@ -140,7 +144,7 @@ fn new_address(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
     site.operator = ADDRESSES
         .into_iter()
         .find(|it| *it != moved)
-        .expect("there are three");
+        .expect("there are three machines");
     load.record().avoided = Some(moved);
     for address in ["10.0.0.77", moved] {
         site.on(moved, &format!("ip address flush dev eth0; ip address add {address}/24 dev eth0; ip route add default via 10.0.0.254"))?;
@@ -173,8 +177,8 @@ fn reboot_without_majority(site: &mut Site, load: &Load) -> io::Result<Unavoidab
     site.machines.switch("off", &[rebooted])?;
     site.machines.switch("on", &[rebooted])?;
     load.record().streaks = [0; 2];
-    site.until("the application is whole without a leader", || {
-        super::is_whole(site, load)
+    site.until("the application is healthy without a leader", || {
+        super::is_healthy(site, load)
     })?;
     for address in others() {
         site.on(address, "systemctl start quorate-server")?;
@@ -198,7 +202,7 @@ fn power_cut(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
     })
 }
 
-/// All nodes lose their data and settings. One is restored, and at first no agent can reach it.
+/// All nodes lose their data and settings. One node is restored from a backup, and at first no agent can reach it.
 fn restore(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
     let node = site.operator;
     site.quorate("backup save cluster.backup")?;

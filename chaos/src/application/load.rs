@@ -19,24 +19,24 @@ const PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(15);
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
-/// The requests of one kind.
+/// Request counts for either page reads or row writes.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Requests {
-    /// All that have ended.
+    /// Requests that have completed, successfully or not.
     pub sent: u64,
-    /// Those that got no good answer.
+    /// Requests that did not get the expected response.
     pub failed: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Record {
-    /// Requests that the web service answers alone.
+    /// Page reads, which do not need the database.
     pub(super) pages: Requests,
     pub(super) writes: Requests,
     pub(super) acknowledged: BTreeSet<u64>,
     /// The machine that is cut off. Clients avoid it, as they do when DNS no longer lists it.
     pub(super) avoided: Option<&'static str>,
-    /// How many requests in a row have succeeded, of pages and of writes.
+    /// The number of consecutive successful requests, as `[pages, writes]`.
     pub(super) streaks: [usize; 2],
 }
 

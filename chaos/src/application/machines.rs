@@ -1,4 +1,4 @@
-//! Machines with a systemd of their own, made of namespaces by the script `tests/machines`.
+//! Test machines that each boot their own systemd. The script `tests/machines` builds them from Linux namespaces.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 const SCRIPT: &str = include_str!("../../../tests/machines");
 
-/// Machines that end with this value, or with the thread that started them.
+/// A set of running machines. They shut down when this value is dropped, or when the thread that started them exits.
 #[derive(Debug)]
 pub struct Machines {
     process: Child,
@@ -19,10 +19,10 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// Starts them with the script's `flags`, and waits until they have booted.
+    /// Starts one machine per address, passing `flags` to the script, and waits until all have booted.
     ///
     /// # Errors
-    /// If they do not start. The script says why on standard error.
+    /// If the machines fail to start. The script prints the reason on standard error.
     pub fn start(flags: &[&str], addresses: &[&str]) -> io::Result<Self> {
         let folder = tempfile::tempdir()?;
         let program = folder.path().join("machines");
@@ -44,28 +44,29 @@ impl Machines {
         machines.ready().map(|()| machines)
     }
 
-    /// Has a file for each address with the id of the machine's first process, and `network` with one of the shared network.
+    /// The directory of PID files. The file named after an address holds the PID of that machine's init process. The file
+    /// `network` holds the PID of a process in the shared network namespace.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Does `off`, `on`, `erase` or `copy` to these machines.
+    /// Sends the script a command for the given machines and waits for it to finish. `verb` is `off`, `on`, `erase` or `copy`.
     ///
     /// # Errors
     /// If the script has failed.
     pub fn switch(&mut self, verb: &str, addresses: &[&str]) -> io::Result<()> {
-        let typed = self.process.stdin.as_mut().expect("it is piped");
-        writeln!(typed, "{verb} {}", addresses.join(" "))?;
+        let stdin = self.process.stdin.as_mut().expect("it is piped");
+        writeln!(stdin, "{verb} {}", addresses.join(" "))?;
         self.ready()
     }
 
     fn ready(&mut self) -> io::Result<()> {
-        let mut said = String::new();
-        self.printed.read_line(&mut said)?;
-        match said.as_str() {
+        let mut line = String::new();
+        self.printed.read_line(&mut line)?;
+        match line.as_str() {
             "ready\n" => Ok(()),
-            _ => Err(io::Error::other("the machines do not start")),
+            _ => Err(io::Error::other("the machines failed to start")),
         }
     }
 
@@ -75,7 +76,7 @@ impl Machines {
             .to_owned())
     }
 
-    /// A shell script that runs as root on a machine.
+    /// Builds a command that runs a shell script as root on a machine.
     pub(super) fn shell(&self, address: &str, script: &str) -> io::Result<Command> {
         let mut command = Command::new("nsenter");
         command.args([
@@ -102,7 +103,7 @@ impl Machines {
         File::open(format!("/proc/{}/ns/net", self.process_of("network")?))
     }
 
-    /// Connects a machine to that network, or disconnects it.
+    /// Connects a machine to the shared network, or disconnects it.
     pub(super) fn set_link(&self, address: &str, is_up: bool) -> io::Result<()> {
         let port = format!("to-{}", address.rsplit('.').next().unwrap_or_default());
         let mut command = Command::new("nsenter");
@@ -126,7 +127,7 @@ impl Machines {
 
 impl Drop for Machines {
     fn drop(&mut self) {
-        // They end with the standard input of their script.
+        // The script shuts the machines down when its standard input closes.
         drop(self.process.stdin.take());
         let _ = self.process.wait();
     }

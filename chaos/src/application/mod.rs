@@ -1,6 +1,7 @@
-//! The experiment `application`: a web service and a database in real containers, under client load, through eight faults.
+//! The `application` experiment: runs a web service and a database in real containers, under client load, through eight faults.
 //!
-//! It judges the application and not the API, and its machines have systemd and Docker. So it has no file and no plan, unlike other experiments.
+//! It checks the application instead of the API, and its machines run systemd and Docker. Unlike other experiments, it therefore
+//! has no experiment file and no plan.
 
 mod faults;
 mod load;
@@ -21,11 +22,11 @@ use self::verdict::Unavoidable;
 pub use self::verdict::{Phase, Verdict};
 use crate::run::Stop;
 
-/// What `run` knows it by.
+/// The experiment's name on the command line.
 pub const NAME: &str = "application";
-/// For the list of experiments.
+/// The description that `quorate-chaos experiments` shows.
 pub const DESCRIPTION: &str = "A web service and a database in containers, under load: a partition, a Docker restart, a firewall flush, a clone, a new address, a reboot without a majority, a power cut and a restore.";
-/// What the machines need of this system, each with its Debian package.
+/// The programs that must be installed on the host, each with its Debian package.
 pub const PROGRAMS: [(&str, &str); 6] = [
     ("/usr/bin/curl", "curl"),
     ("/lib/systemd/systemd", "systemd"),
@@ -36,13 +37,13 @@ pub const PROGRAMS: [(&str, &str); 6] = [
 ];
 
 const ADDRESSES: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
-/// The application is whole again after so many good requests of each kind in a row: about ten seconds.
+/// The application has recovered after this many consecutive successful requests of each kind, which takes about ten seconds.
 const STREAK: usize = 90;
 
-/// Runs it, and writes logs to `out`. `progress` gets the name of each phase as it begins.
+/// Runs the experiment and writes logs to `out`. Calls `progress` with the name of each phase as it begins.
 ///
 /// # Errors
-/// If the application could not be set up, or the tool was told to stop.
+/// If the application could not be set up, or the run was interrupted.
 pub fn run(binary: &Path, out: &Path, stop: &Stop, progress: impl Fn(&str)) -> io::Result<Verdict> {
     progress("set-up");
     let mut site = Site::start(stop.clone())?;
@@ -59,7 +60,7 @@ pub fn run(binary: &Path, out: &Path, stop: &Stop, progress: impl Fn(&str)) -> i
             ..Phase::default()
         };
         let observed = observe(&mut site, &load, &mut phase, fault);
-        if stop.is_told() {
+        if stop.is_requested() {
             return Err(io::ErrorKind::Interrupted.into());
         }
         site.save_logs(out, name)?;
@@ -74,6 +75,7 @@ pub fn run(binary: &Path, out: &Path, stop: &Stop, progress: impl Fn(&str)) -> i
     Ok(verdict)
 }
 
+/// Runs one fault, waits for recovery, and records the measurements in `phase`.
 fn observe(
     site: &mut Site,
     load: &Load,
@@ -91,29 +93,29 @@ fn observe(
     (phase.pages, phase.writes) = take_requests();
     phase.seconds = began.elapsed().as_secs();
     let unavoidable = ended?;
-    // A lost row is counted once.
+    // Remove lost rows from the record, so that later phases do not count them again.
     let acknowledged = load.record().acknowledged.clone();
     let lost = &acknowledged - &site.rows()?;
     load.record().acknowledged.retain(|row| !lost.contains(row));
     phase.lost_rows = lost.len();
-    phase.judge(&unavoidable, &(&site.tasks()? - &before));
+    phase.check(&unavoidable, &(&site.tasks()? - &before));
     Ok(())
 }
 
-/// Waits until every service runs its count, requests succeed, and nothing needs attention.
+/// Waits until every service runs its desired count, requests succeed, and `quorate status --check` passes.
 fn recovered(site: &Site, load: &Load) -> io::Result<()> {
     load.record().streaks = [0; 2];
     site.until(
-        "the application is whole, and nothing needs attention",
+        "the application is healthy and `quorate status --check` passes",
         || {
             site.quorate("status --check >&2")?;
-            is_whole(site, load)
+            is_healthy(site, load)
         },
     )
 }
 
-/// Whether every service runs its count, and requests succeed.
-fn is_whole(site: &Site, load: &Load) -> io::Result<bool> {
+/// Whether every service runs its desired count and requests succeed.
+fn is_healthy(site: &Site, load: &Load) -> io::Result<bool> {
     for service in SERVICES {
         if !site.runs_exactly(&ADDRESSES, service)? {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! Three machines with Quorate and the application on them, and what an operator sees there.
+//! Installs Quorate and the test application on three machines, and runs operator commands on them.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -30,7 +30,7 @@ macro_rules! files {
     ($($path:literal),*) => { [$(($path, include_str!(concat!("../../../", $path)))),*] };
 }
 
-/// What each machine gets beside the binary.
+/// The files that are copied to each machine in addition to the binary.
 const FILES: [(&str, &str); 12] = files![
     "deploy/install",
     "deploy/node.toml",
@@ -81,7 +81,7 @@ impl Site {
                 .lines()
                 .find(|line| line.starts_with("quorate join") && line.contains(role));
             found.ok_or_else(|| {
-                io::Error::other(format!("init printed no line to join with: {printed}"))
+                io::Error::other(format!("`quorate init` printed no join command: {printed}"))
             })
         };
         for address in &ADDRESSES[1..] {
@@ -130,12 +130,12 @@ impl Site {
         .map(drop)
     }
 
-    /// What a script prints on a machine.
+    /// Runs a shell script on a machine and returns its standard output.
     pub(super) fn on(&self, address: &str, script: &str) -> io::Result<String> {
         finish(&mut self.machines.shell(address, script)?)
     }
 
-    /// What a command of the operator prints.
+    /// Runs a `quorate` command on the operator's machine and returns its standard output.
     pub(super) fn quorate(&self, arguments: &str) -> io::Result<String> {
         self.on(
             self.operator,
@@ -182,7 +182,7 @@ impl Site {
         ADDRESSES
             .into_iter()
             .find(runs_it)
-            .ok_or_else(|| io::Error::other("no database runs"))
+            .ok_or_else(|| io::Error::other("the database is not running on any machine"))
     }
 
     pub(super) fn rows(&self) -> io::Result<BTreeSet<u64>> {
@@ -206,7 +206,7 @@ impl Site {
         Ok(counts.sum::<io::Result<usize>>()? == count)
     }
 
-    /// Waits until something holds. An error counts as "not yet", and the last one is reported.
+    /// Polls until `holds` returns true. Errors are retried, and a timeout reports the last error.
     pub(super) fn until(&self, what: &str, holds: impl Fn() -> io::Result<bool>) -> io::Result<()> {
         let deadline = Instant::now() + RECOVERY;
         loop {
@@ -217,7 +217,7 @@ impl Site {
             };
             if Instant::now() > deadline {
                 return Err(io::Error::other(format!(
-                    "waited {} s in vain until {what}{last}",
+                    "timed out after {} s waiting until {what}{last}",
                     RECOVERY.as_secs()
                 )));
             }
@@ -227,7 +227,7 @@ impl Site {
 
     pub(super) fn wait_s(&self, seconds: u64) -> io::Result<()> {
         for _ in 0..seconds {
-            if self.stop.is_told() {
+            if self.stop.is_requested() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
             sleep(POLL);
@@ -235,7 +235,7 @@ impl Site {
         Ok(())
     }
 
-    /// Writes each machine's journal, and what the operator sees now.
+    /// Saves each machine's systemd journal and the output of the status commands in `out`.
     pub(super) fn save_logs(&self, out: &Path, phase: &str) -> io::Result<()> {
         let shown =
             |result: io::Result<String>| result.unwrap_or_else(|error| format!("{error}\n"));

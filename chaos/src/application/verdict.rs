@@ -1,4 +1,4 @@
-//! What each fault cost the application, and what it may cost.
+//! Compares the disruption that each fault caused to the application with the disruption that is allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,24 +10,24 @@ use super::load::Requests;
 /// The tasks that have had a container, each as its family and its id.
 pub(super) type Tasks = BTreeSet<(String, String)>;
 
-/// What a fault costs whatever Quorate does.
+/// The disruption that a fault causes even if Quorate behaves perfectly.
 #[derive(Debug, Default)]
 pub(super) struct Unavoidable {
     pub(super) failed_pages: bool,
     pub(super) failed_writes: bool,
-    /// New tasks, by family.
+    /// The most tasks that may be started, by family.
     pub(super) restarts: BTreeMap<String, usize>,
 }
 
-/// One fault and the recovery from it.
+/// The measurements for one fault and the recovery from it.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Phase {
-    /// The fault.
+    /// The name of the fault.
     pub name: &'static str,
-    /// From the fault until the application was whole again.
+    /// The time from the start of the fault until the application recovered.
     pub seconds: u64,
-    /// Requests that the web service answers alone.
+    /// Page reads, which do not need the database.
     pub pages: Requests,
     /// Requests that write a row.
     pub writes: Requests,
@@ -40,7 +40,7 @@ pub struct Phase {
 }
 
 impl Phase {
-    pub(super) fn judge(&mut self, unavoidable: &Unavoidable, started: &Tasks) {
+    pub(super) fn check(&mut self, unavoidable: &Unavoidable, started: &Tasks) {
         let mut counts = BTreeMap::<&str, usize>::new();
         for (family, _) in started {
             *counts.entry(family).or_default() += 1;
@@ -50,7 +50,7 @@ impl Phase {
             if count > needed {
                 self.needless_restarts += count - needed;
                 self.findings.push(format!(
-                    "{count} tasks of {family} started, and at most {needed} had to"
+                    "{count} tasks of {family} started, but the fault required at most {needed}"
                 ));
             }
         }
@@ -73,12 +73,12 @@ impl Phase {
 /// The result of the experiment.
 #[derive(Debug, Default, Serialize)]
 pub struct Verdict {
-    /// In their order. One from which the application did not recover is the last.
+    /// The phases in order. The experiment stops after a phase from which the application did not recover.
     pub phases: Vec<Phase>,
 }
 
 impl Verdict {
-    /// Every finding, after the name of its phase.
+    /// Every finding, prefixed with the name of its phase.
     pub fn findings(&self) -> impl Iterator<Item = String> {
         let phases = self.phases.iter();
         phases.flat_map(|phase| {
@@ -136,12 +136,12 @@ mod tests {
         };
         let started = [("db", "1"), ("web", "2"), ("web", "3")]
             .map(|(family, id)| (family.to_owned(), id.to_owned()));
-        phase.judge(&unavoidable, &started.into());
+        phase.check(&unavoidable, &started.into());
         assert_eq!(phase.needless_restarts, 1);
         assert_eq!(
             phase.findings,
             [
-                "1 tasks of db started, and at most 0 had to",
+                "1 tasks of db started, but the fault required at most 0",
                 "2 pages failed",
                 "1 acknowledged rows are lost"
             ]

@@ -1,4 +1,4 @@
-//! `run application`.
+//! `quorate-chaos run application`: checks the prerequisites, runs the experiment and prints its verdict.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -7,12 +7,12 @@ use std::path::Path;
 use quorate_chaos::application::{self, NAME, PROGRAMS};
 
 use super::Failure;
-use super::experiment::{Place, listen};
+use super::experiment::{RunPaths, listen};
 
-pub(super) fn run(place: &Place) -> Result<(), Failure> {
+pub(super) fn run(paths: &RunPaths) -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::Usage(format!(
-            "{NAME} starts machines, which only root can do"
+            "the {NAME} experiment needs root to start its machines; run it with sudo"
         )));
     }
     let missing = PROGRAMS
@@ -21,31 +21,31 @@ pub(super) fn run(place: &Place) -> Result<(), Failure> {
     let missing: Vec<&str> = missing.map(|(_, package)| *package).collect();
     if !missing.is_empty() {
         return Err(Failure::Usage(format!(
-            "{NAME} needs more programs: apt install {}",
+            "the {NAME} experiment needs packages that are not installed; run: apt install {}",
             missing.join(" ")
         )));
     }
     let (binary, out) = (
-        super::binary(place.binary.clone())?,
-        place.folder(&format!("chaos-{NAME}")),
+        super::binary(paths.binary.clone())?,
+        paths.folder(&format!("chaos-{NAME}")),
     );
     let unwritable = |error: io::Error| Failure::Usage(format!("{}: {error}", out.display()));
     fs::create_dir_all(&out).map_err(unwritable)?;
     let file = out.join("verdict.json");
     if file.exists() {
         return Err(Failure::Usage(format!(
-            "{} has a run already; name another folder by --out, or remove it",
+            "{} already contains a run; remove it, or choose another directory with --out",
             out.display()
         )));
     }
-    tell!("the verdict and the logs will be in {}", out.display());
-    let verdict = application::run(&binary, &out, &listen()?, |phase| tell!("{phase}"));
+    print_line!("Writing the verdict and the logs to {}", out.display());
+    let verdict = application::run(&binary, &out, &listen()?, |phase| print_line!("{phase}"));
     let verdict = verdict.map_err(|error| match error.kind() {
         ErrorKind::Interrupted => Failure::Interrupted("interrupted".to_owned()),
         _ => Failure::NotServing(format!("the application could not be set up: {error}")),
     })?;
     fs::write(file, format!("{:#}\n", serde_json::json!(verdict))).map_err(unwritable)?;
-    tell!("\n{verdict}");
+    print_line!("\n{verdict}");
     let first = verdict.findings().next();
     first.map_or(Ok(()), |finding| Err(Failure::Broken(finding)))
 }

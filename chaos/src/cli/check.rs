@@ -1,4 +1,4 @@
-//! `quorate-chaos check`: judges the history of a run again, and writes its report anew.
+//! `quorate-chaos check`: checks the recorded history of a run again and regenerates its report.
 
 use std::path::PathBuf;
 
@@ -6,11 +6,11 @@ use clap::Args;
 use quorate_chaos::report;
 
 use super::Failure;
-use super::experiment::ended;
+use super::experiment::exit_result;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The directory of a run, with its history.jsonl
+    /// Output directory of the run, which contains history.jsonl
     #[arg(value_name = "DIR")]
     run: PathBuf,
 }
@@ -25,6 +25,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     let outcome = report::judge(&arguments.run).map_err(unreadable)?;
     let page = report::write(&arguments.run, &outcome.verdict).map_err(unreadable)?;
-    tell!("{}\n\nreport: {}", outcome.verdict, page.display());
-    ended(&outcome)
+    print_line!("{}\n\nreport: {}", outcome.verdict, page.display());
+    exit_result(&outcome)
 }

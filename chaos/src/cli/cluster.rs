@@ -1,4 +1,4 @@
-//! `quorate-chaos cluster`: a cluster that stays when the command ends, found again by its directory.
+//! `quorate-chaos cluster`: manages a local cluster that keeps running between commands. The cluster is identified by its directory.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::Failure;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Where the cluster's data, logs and state are [default: quorate-chaos in the system's folder for temporary files]
+    /// Directory for the cluster's data, logs and state [default: quorate-chaos in the system's temporary directory]
     #[arg(long, global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
     #[command(subcommand)]
@@ -21,68 +21,68 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Start a cluster and wait until it serves.
+    /// Start a cluster and wait until it is ready.
     Up(Up),
-    /// List the members: role, condition, process, addresses.
+    /// List the nodes and agents with their state, PID and addresses.
     Ls,
     /// Print the variables that point AWS tools at the cluster, for `eval`.
     Env,
-    /// Run a command where the cluster's addresses are known, with these variables set.
+    /// Run a command inside the cluster's network, with the AWS environment variables set.
     Exec(Exec),
-    /// End members at once (SIGKILL).
+    /// Kill members immediately (SIGKILL).
     Kill(Targets),
     /// Freeze members (SIGSTOP); their connections stay open.
     Pause(Targets),
-    /// Let paused members go on.
+    /// Resume paused members (SIGCONT).
     Resume(Targets),
-    /// Ask members to stop (SIGTERM) and wait until they have.
+    /// Stop members gracefully (SIGTERM) and wait until they exit.
     Stop(Targets),
-    /// Kill members that live, and start them again on their data.
+    /// Kill members if they are running, then start them again with their existing data.
     Restart(Targets),
-    /// End every member and every task, and remove the cluster's directory.
+    /// Kill all members and tasks, and remove the cluster's directory.
     Down,
 }
 
 #[derive(Debug, Args)]
 struct Up {
-    /// Nodes of the control plane
+    /// Number of control plane nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
-    /// Agents
+    /// Number of agents
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=50))]
     agents: u8,
-    /// What runs the agents' containers
+    /// Container runtime for the agents
     #[arg(long, value_enum, default_value_t = RuntimeName::Process)]
     runtime: RuntimeName,
-    /// Seconds of silence after which an instance's tasks are given up
+    /// Seconds without contact after which an instance's tasks are considered lost
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     lost_after: u64,
-    /// Share this host's loopback instead of having a machine each; so it is for everybody but root
+    /// Run all members on this host's loopback interface instead of in separate network namespaces (always the case without root)
     #[arg(long)]
     loopback: bool,
-    /// Zones that machines are divided into
+    /// Number of availability zones to spread the members over
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     zones: u8,
-    /// Give each node a disk of its own, for faults of disks and power
+    /// Give each node its own disk, which disk faults and power cuts need
     #[arg(long, conflicts_with = "loopback")]
     disks: bool,
-    /// Give each node a wall clock of its own, for faults of clocks
+    /// Give each node its own wall clock, which clock faults need
     #[arg(long, conflicts_with = "loopback")]
     clocks: bool,
-    /// The quorate binary [default: the one beside this tool]
+    /// Path to the quorate binary [default: quorate in the same directory as this tool]
     #[arg(long, env = "QUORATE_BIN", value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Seconds to wait until the cluster serves
+    /// Seconds to wait for the cluster to become ready
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     wait: u64,
 }
 
 #[derive(Debug, Args)]
 struct Exec {
-    /// On the machine of this member [default: that of the clients]
+    /// Run the command on this member's machine [default: the test clients' machine]
     #[arg(long, value_name = "MEMBER")]
     on: Option<String>,
-    /// The command
+    /// Command to run, with its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
     words: Vec<String>,
 }
@@ -92,7 +92,7 @@ const DISK_MIB: u64 = 256;
 
 #[derive(Debug, Args)]
 struct Targets {
-    /// Names (n1, a2), or: leader, followers, nodes, agents, all
+    /// Member names (such as n1 or a2), or one of: leader, followers, nodes, agents, all
     #[arg(required = true, value_name = "MEMBER")]
     members: Vec<String>,
 }
@@ -104,7 +104,7 @@ enum RuntimeName {
 }
 
 pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
-    let directory = arguments.dir.unwrap_or_else(super::usual_directory);
+    let directory = arguments.dir.unwrap_or_else(super::default_directory);
     match arguments.action {
         Action::Up(up) => start(up, directory),
         Action::Ls => {
@@ -113,7 +113,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Action::Env => {
             for (name, value) in Cluster::open(&directory)?.environment() {
-                tell!("export {name}={value}");
+                print_line!("export {name}={value}");
             }
             Ok(())
         }
@@ -123,7 +123,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         Action::Resume(targets) => each(&directory, &targets, "resumed", Cluster::resume),
         Action::Stop(targets) => each(&directory, &targets, "stopped", Cluster::stop),
         Action::Restart(targets) => each(&directory, &targets, "restarted", Cluster::restart),
-        Action::Down => super::upkeep::take_down(&directory),
+        Action::Down => super::maintenance::take_down(&directory),
     }
 }
 
@@ -139,8 +139,7 @@ fn start(up: Up, directory: PathBuf) -> Result<(), Failure> {
     };
     let is_root = rustix::process::geteuid().is_root();
     if !is_root && (up.disks || up.clocks) {
-        let what =
-            "only root can give members machines, disks and clocks of their own; run it with sudo";
+        let what = "--disks and --clocks need root; run the command with sudo";
         return Err(Failure::Usage(what.to_owned()));
     }
     options.machines = (is_root && !up.loopback).then(|| Machines {
@@ -150,28 +149,28 @@ fn start(up: Up, directory: PathBuf) -> Result<(), Failure> {
     });
     let mut cluster = Cluster::launch(&options)?;
     let to_open = cluster.directory().to_owned();
-    let outcome = Cluster::open(&to_open).map_err(Failure::from).and_then(|place| {
-        super::within(&place, async {
+    let outcome = Cluster::open(&to_open).map_err(Failure::from).and_then(|paths| {
+        super::block_on_in_cluster(&paths, async {
             tokio::select! {
                 outcome = cluster.serving(Duration::from_secs(up.wait)) => outcome.map_err(Failure::from),
-                _ = tokio::signal::ctrl_c() => Err(Failure::Interrupted("interrupted; everything that was started is ended".to_owned())),
+                _ = tokio::signal::ctrl_c() => Err(Failure::Interrupted("interrupted; the cluster was shut down".to_owned())),
             }
         })
     });
     if let Err(failure) = outcome {
-        super::upkeep::take_down(&to_open)?;
+        super::maintenance::take_down(&to_open)?;
         return Err(failure);
     }
     list(&cluster);
     if !cluster.machines().is_empty() {
-        tell!(
-            "\nThese addresses are known only there: quorate-chaos cluster exec aws ecs list-clusters"
+        print_line!(
+            "\nThese addresses are reachable only inside the cluster's network. For example, run: quorate-chaos cluster exec aws ecs list-clusters"
         );
     }
     Ok(())
 }
 
-/// Runs a command on a machine, and ends as it does.
+/// Replaces this process with a command that runs on one of the cluster's machines. Returns only on failure.
 fn execute(cluster: &Cluster, exec: &Exec) -> Result<(), Failure> {
     let mut command = match cluster.machine(exec.on.as_deref().unwrap_or(CLIENTS)) {
         Ok(machine) => machine.command(&exec.words[0]),
@@ -186,7 +185,7 @@ fn execute(cluster: &Cluster, exec: &Exec) -> Result<(), Failure> {
     Err(Failure::Usage(format!("{}: {error}", exec.words[0])))
 }
 
-/// Does one thing to each target, in the order they were named, and says so.
+/// Applies `act` to each target in the order given, and prints the member's name followed by `done`.
 fn each(
     directory: &Path,
     targets: &Targets,
@@ -194,8 +193,8 @@ fn each(
     mut act: impl FnMut(&mut Cluster, &str) -> Result<(), ClusterError>,
 ) -> Result<(), Failure> {
     let mut cluster = Cluster::open(directory)?;
-    // All targets are found before any is touched, so that a wrong name changes nothing.
-    let names = super::within(&cluster, async {
+    // Resolve all targets first, so that a wrong name leaves the cluster unchanged.
+    let names = super::block_on_in_cluster(&cluster, async {
         let mut names = Vec::new();
         for target in &targets.members {
             names.extend(resolve(&cluster, target).await?);
@@ -204,12 +203,12 @@ fn each(
     })?;
     for name in names {
         act(&mut cluster, &name)?;
-        tell!("{name} {done}");
+        print_line!("{name} {done}");
     }
     Ok(())
 }
 
-/// The members that a word means.
+/// Expands a target such as `n1` or `followers` to member names.
 async fn resolve(cluster: &Cluster, target: &str) -> Result<Vec<String>, Failure> {
     let of = |role: Option<Role>| -> Vec<String> {
         let members = cluster
@@ -223,8 +222,13 @@ async fn resolve(cluster: &Cluster, target: &str) -> Result<Vec<String>, Failure
         "nodes" => Ok(of(Some(Role::Node))),
         "agents" => Ok(of(Some(Role::Agent))),
         "leader" | "followers" => {
-            let nobody = || Failure::NotServing("no node says who leads".to_owned());
-            let leader = cluster.leader().await.ok_or_else(nobody)?;
+            let no_leader = || {
+                Failure::NotServing(
+                    "no node reports a leader; check the nodes with `quorate-chaos cluster ls`"
+                        .to_owned(),
+                )
+            };
+            let leader = cluster.leader().await.ok_or_else(no_leader)?;
             let wants_leader = target == "leader";
             Ok(of(Some(Role::Node))
                 .into_iter()
@@ -236,11 +240,11 @@ async fn resolve(cluster: &Cluster, target: &str) -> Result<Vec<String>, Failure
 }
 
 fn list(cluster: &Cluster) {
-    tell!(
+    print_line!(
         "{:<8}{:<8}{:<10}{:<10}{:<18}{:<18}HEALTH",
         "MEMBER",
         "ROLE",
-        "IS",
+        "STATE",
         "PID",
         "API",
         "PEER"
@@ -254,7 +258,7 @@ fn list(cluster: &Cluster) {
             Some(at) => [at.api.as_str(), &at.peer, &at.health],
             None => ["-"; 3],
         };
-        tell!(
+        print_line!(
             "{:<8}{:<8}{:<10}{pid:<10}{api:<18}{peer:<18}{health}",
             member.name,
             role(member),

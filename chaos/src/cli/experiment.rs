@@ -1,4 +1,4 @@
-//! `run` and `replay`: from a file or a plan to a folder with the history, the verdict and the report.
+//! `quorate-chaos run` and `replay`: execute an experiment or a saved plan, and write the history, verdict and report to a directory.
 
 use std::fs;
 use std::io::IsTerminal as _;
@@ -7,60 +7,60 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate_chaos::application;
 use quorate_chaos::experiment::{Experiment, Problems, Size, read};
-use quorate_chaos::library::Ready;
-use quorate_chaos::plan::{Census, Plan, draw};
-use quorate_chaos::report::{Outcome, Trouble, must_be_known};
-use quorate_chaos::run::{Arena, Stop, carry_out, plan_file};
+use quorate_chaos::library::BuiltIn;
+use quorate_chaos::plan::{Plan, Roster, draw};
+use quorate_chaos::report::{Outcome, RunFailure, must_be_known};
+use quorate_chaos::run::{Stop, Testbed, carry_out, plan_file};
 
 use super::Failure;
 
 #[derive(Debug, Args)]
 pub(super) struct Run {
-    /// A file (YAML or JSON, also a template of AWS FIS), or the name of a ready experiment
+    /// Name of a built-in experiment, or path to an experiment file (YAML, JSON or an AWS FIS template)
     experiment: String,
-    /// Where random choices begin [default: the file's, or another one each time]
+    /// Seed for random choices [default: the seed in the file, or a random seed]
     #[arg(long)]
     seed: Option<u64>,
-    /// Print the plan and do nothing
+    /// Print the plan without running it
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    place: Place,
+    paths: RunPaths,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Replay {
-    /// The plan.json of a run
+    /// Path to the plan.json of an earlier run
     plan: PathBuf,
     #[command(flatten)]
-    place: Place,
+    paths: RunPaths,
 }
 
-/// On what, and where to.
+/// Options that select the cluster, the binaries and the output directory.
 #[derive(Debug, Args)]
-pub(super) struct Place {
-    /// The folder for plan, history, verdict and report; it must not have any yet [default: chaos-NAME-SEED, and if that is taken
-    /// chaos-NAME-SEED-2, and so on]
+pub(super) struct RunPaths {
+    /// Directory for the plan, history, verdict and report. It must not contain an earlier run [default: chaos-NAME-SEED, with a
+    /// numeric suffix if that exists]
     #[arg(long, value_name = "DIR")]
     pub(super) out: Option<PathBuf>,
-    /// The cluster's directory: one that is there is used and stays; else one is started, and ended [default: quorate-chaos in the system's
-    /// folder for temporary files]
+    /// Directory of the cluster. An existing cluster is used and left running. Otherwise a cluster is started for the run and
+    /// removed afterwards [default: quorate-chaos in the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(super) dir: Option<PathBuf>,
-    /// The quorate binary of a cluster that is started [default: the one beside this tool]
+    /// Path to the quorate binary for a new cluster [default: quorate in the same directory as this tool]
     #[arg(long, env = "QUORATE_BIN", value_name = "FILE")]
     pub(super) binary: Option<PathBuf>,
-    /// What nodes run after an upgrade [default: what they ran before]
+    /// Path to the binary that upgrade actions switch nodes to [default: their current binary]
     #[arg(long, env = "QUORATE_NEXT_BIN", value_name = "FILE")]
     pub(super) next_binary: Option<PathBuf>,
 }
 
-impl Place {
+impl RunPaths {
     pub(super) fn directory(&self) -> PathBuf {
-        self.dir.clone().unwrap_or_else(super::usual_directory)
+        self.dir.clone().unwrap_or_else(super::default_directory)
     }
 
-    /// A command with the options that decide what is run, for whoever does it again. Each time has a folder of its own.
+    /// Appends the options that are needed to repeat this run to `command`. `--out` is omitted, because each run needs a new directory.
     pub(super) fn repeat(&self, command: String) -> String {
         let options = [
             ("--dir", &self.dir),
@@ -75,15 +75,15 @@ impl Place {
         })
     }
 
-    /// Who is there, or will be in a cluster of this size that is started.
-    pub(super) fn census(&self, size: Size) -> Result<Census, Failure> {
-        let there = Arena::census(&self.directory())?;
-        Ok(there.unwrap_or_else(|| Census::of_size(size)))
+    /// The members of the existing cluster, or of a new cluster of the given size if none exists.
+    pub(super) fn roster(&self, size: Size) -> Result<Roster, Failure> {
+        let there = Testbed::roster(&self.directory())?;
+        Ok(there.unwrap_or_else(|| Roster::of_size(size)))
     }
 
-    /// Where to write: what is done again must not be refused because it was done before.
-    pub(super) fn folder(&self, usual: &str) -> PathBuf {
-        let free = || first_free(usual, |folder| !folder.exists());
+    /// The output directory. Without `--out` an unused name is chosen, so that repeating a run does not fail.
+    pub(super) fn folder(&self, default: &str) -> PathBuf {
+        let free = || first_free(default, |folder| !folder.exists());
         self.out.clone().unwrap_or_else(free)
     }
 }
@@ -97,9 +97,10 @@ fn first_free(name: &str, is_free: impl Fn(&Path) -> bool) -> PathBuf {
     folder
 }
 
-/// Listens to signals, from before a cluster is started until the command is over.
+/// Installs the signal handlers for the rest of the command. Call this before starting a cluster.
 pub(super) fn listen() -> Result<Stop, Failure> {
-    Stop::listen().map_err(|error| Failure::Usage(format!("listen to signals: {error}")))
+    Stop::listen()
+        .map_err(|error| Failure::Usage(format!("cannot install signal handlers: {error}")))
 }
 
 pub(super) fn run(arguments: Run) -> Result<(), Failure> {
@@ -107,29 +108,29 @@ pub(super) fn run(arguments: Run) -> Result<(), Failure> {
         let Run {
             seed,
             dry_run,
-            place,
+            paths,
             ..
         } = &arguments;
-        if seed.is_some() || *dry_run || place.dir.is_some() {
-            let why = "application has fixed faults and machines of its own, so it takes no --seed, --dry-run or --dir";
+        if seed.is_some() || *dry_run || paths.dir.is_some() {
+            let why = "the application experiment has fixed faults and its own machines; remove --seed, --dry-run and --dir";
             return Err(Failure::Usage(why.to_owned()));
         }
-        return super::application::run(place);
+        return super::application::run(paths);
     }
     let (file, experiment) = find(&arguments.experiment)?;
     let seed = arguments
         .seed
         .or(experiment.seed)
         .unwrap_or_else(|| fastrand::u64(1..1_000_000));
-    let census = arguments.place.census(experiment.frame.cluster)?;
-    let plan = draw(&experiment, seed, &census)
+    let roster = arguments.paths.roster(experiment.frame.cluster)?;
+    let plan = draw(&experiment, seed, &roster)
         .map_err(|all| Failure::Usage(Problems { file, all }.to_string()))?;
-    tell!("{}", plan.to_string().trim_end());
+    print_line!("{}", plan.to_string().trim_end());
     if arguments.dry_run {
         return Ok(());
     }
     let again = format!("quorate-chaos run {} --seed {seed}", arguments.experiment);
-    perform(&plan, &arguments.place, again)
+    perform(&plan, &arguments.paths, again)
 }
 
 pub(super) fn replay(arguments: Replay) -> Result<(), Failure> {
@@ -137,26 +138,28 @@ pub(super) fn replay(arguments: Replay) -> Result<(), Failure> {
     let text =
         fs::read(&arguments.plan).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
     let plan: Plan = serde_json::from_slice(&text).map_err(|error| {
-        Failure::Usage(format!("{name} is no plan as `run` writes it: {error}"))
+        Failure::Usage(format!(
+            "{name} is not a valid plan.json from an earlier run: {error}"
+        ))
     })?;
-    let census = arguments.place.census(plan.frame.cluster)?;
+    let roster = arguments.paths.roster(plan.frame.cluster)?;
     must_be_known(&plan.frame.check)
-        .and_then(|()| plan.must_fit(&census))
+        .and_then(|()| plan.must_fit(&roster))
         .map_err(|what| Failure::Usage(format!("{name}: {what}")))?;
-    tell!("{}", plan.to_string().trim_end());
+    print_line!("{}", plan.to_string().trim_end());
     let again = format!("quorate-chaos replay {name}");
-    perform(&plan, &arguments.place, again)
+    perform(&plan, &arguments.paths, again)
 }
 
-/// A file of this name, or a ready experiment.
+/// Loads an experiment file, or the built-in experiment of that name if no such file exists.
 pub(super) fn find(name: &str) -> Result<(String, Experiment), Failure> {
-    let (file, text) = match Ready::named(name) {
+    let (file, text) = match BuiltIn::named(name) {
         Some(ready) if !Path::new(name).exists() => (format!("{name}.yaml"), ready.text.to_owned()),
         _ => {
             let text = fs::read_to_string(name);
             let text = text.map_err(|error| {
                 Failure::Usage(format!(
-                    "{name}: {error}; `quorate-chaos experiments` lists those that need no file"
+                    "cannot read {name}: {error}; `quorate-chaos experiments` lists the built-in experiments"
                 ))
             })?;
             (name.to_owned(), text)
@@ -166,78 +169,78 @@ pub(super) fn find(name: &str) -> Result<(String, Experiment), Failure> {
     Ok((file, experiment))
 }
 
-/// `again` is the command that does it again, but for the place.
-fn perform(plan: &Plan, place: &Place, again: String) -> Result<(), Failure> {
-    let out = place.folder(&format!("chaos-{}-{}", plan.name, plan.seed));
-    tell!("all that is known of it will be in {}", out.display());
-    let outcome = on_cluster(plan, place, &out, place.repeat(again), &listen()?)?;
-    tell!("\n{}", outcome.verdict);
+/// Runs a plan and prints its verdict. `again` is the command that repeats the run, without the path options.
+fn perform(plan: &Plan, paths: &RunPaths, again: String) -> Result<(), Failure> {
+    let out = paths.folder(&format!("chaos-{}-{}", plan.name, plan.seed));
+    print_line!("Writing the results to {}", out.display());
+    let outcome = on_cluster(plan, paths, &out, paths.repeat(again), &listen()?)?;
+    print_line!("\n{}", outcome.verdict);
     let link = if std::io::stdout().is_terminal() {
         "open "
     } else {
         ""
     };
-    tell!("{link}{}", out.join("report.html").display());
-    ended(&outcome)
+    print_line!("{link}{}", out.join("report.html").display());
+    exit_result(&outcome)
 }
 
-/// Runs a plan on the cluster that is there, or on one of its own, of which then nothing is left but logs.
+/// Runs a plan on the existing cluster. If there is none, starts a cluster and removes it afterwards, keeping only its logs.
 pub(super) fn on_cluster(
     plan: &Plan,
-    place: &Place,
+    paths: &RunPaths,
     out: &Path,
     repeat: String,
     stop: &Stop,
 ) -> Result<Outcome, Failure> {
     if plan_file(out).exists() {
         return Err(Failure::Usage(format!(
-            "{} has a run already; name another folder by --out, or remove it",
+            "{} already contains a run; remove it, or choose another directory with --out",
             out.display()
         )));
     }
-    let directory = place.directory();
-    let binary = if Arena::census(&directory)?.is_some() {
+    let directory = paths.directory();
+    let binary = if Testbed::roster(&directory)?.is_some() {
         PathBuf::new()
     } else {
-        super::binary(place.binary.clone())?
+        super::binary(paths.binary.clone())?
     };
-    let arena = Arena::prepare(plan, &directory, binary)?;
-    let is_own = arena.is_own;
-    let announced = super::upkeep::announce(&directory);
+    let testbed = Testbed::prepare(plan, &directory, binary)?;
+    let is_own = testbed.is_own;
+    let announced = super::maintenance::register_run(&directory);
     let outcome = announced
         .map_err(quorate_chaos::run::RunError::from)
         .and_then(|()| {
-            let next_binary = place.next_binary.clone();
-            carry_out(plan, arena.cluster, out, next_binary, repeat, stop)
+            let next_binary = paths.next_binary.clone();
+            carry_out(plan, testbed.cluster, out, next_binary, repeat, stop)
         });
-    super::upkeep::withdraw(&directory);
-    let left = is_own.then(|| super::upkeep::take_down(&directory));
+    super::maintenance::unregister_run(&directory);
+    let left = is_own.then(|| super::maintenance::take_down(&directory));
     let mut outcome = outcome?;
     if let Some(Err(failure)) = left {
-        // What the run showed is worth more than the word that its cluster did not go.
-        let trouble = Trouble::LeftBehind(failure.to_string());
+        // A cleanup failure must not hide the run's result, so it is added to the result.
+        let trouble = RunFailure::LeftBehind(failure.to_string());
         outcome.troubles.push(trouble);
     }
     Ok(outcome)
 }
 
-/// What the exit code says: of several things that went wrong, the gravest.
-pub(super) fn ended(outcome: &Outcome) -> Result<(), Failure> {
+/// Maps a run's outcome to the command's result. If there are several failures, the most serious one determines the exit code.
+pub(super) fn exit_result(outcome: &Outcome) -> Result<(), Failure> {
     if let Some(broken) = outcome.first_broken() {
-        return Err(Failure::Broken(format!("a promise was broken: {broken}")));
+        return Err(Failure::Broken(format!("invariant {broken}")));
     }
     let failures = outcome
         .troubles
         .iter()
         .cloned()
         .map(|trouble| match trouble {
-            Trouble::Unwell(why) => Failure::Broken(why),
-            Trouble::NotSteady(why) => Failure::NotServing(format!(
-                "nothing was done, since the cluster was not well to begin with: {why}"
+            RunFailure::Unwell(why) => Failure::Broken(why),
+            RunFailure::NotSteady(why) => Failure::NotServing(format!(
+                "no faults were injected, because the cluster was unhealthy at the start: {why}"
             )),
-            Trouble::Aborted(why) => Failure::Interrupted(format!("given up: {why}")),
-            Trouble::NoEffect(why) => Failure::NoEffect(why),
-            Trouble::LeftBehind(why) => Failure::LeftBehind(why),
+            RunFailure::Aborted(why) => Failure::Interrupted(format!("the run was aborted: {why}")),
+            RunFailure::NoEffect(why) => Failure::NoEffect(why),
+            RunFailure::LeftBehind(why) => Failure::LeftBehind(why),
         });
     failures.min_by_key(Failure::code).map_or(Ok(()), Err)
 }
@@ -247,24 +250,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_run_again_gets_a_folder_of_its_own() {
+    fn a_repeated_run_gets_a_new_directory() {
         let taken = ["chaos-a-7", "chaos-a-7-2"].map(PathBuf::from);
         let free = |folder: &Path| !taken.iter().any(|one| one == folder);
         assert_eq!(first_free("chaos-a-7", free), Path::new("chaos-a-7-3"));
         assert_eq!(first_free("chaos-a-8", free), Path::new("chaos-a-8"));
     }
     #[test]
-    fn what_a_run_was_given_is_given_again() {
-        let mut place = Place {
+    fn the_repeat_command_keeps_the_path_options() {
+        let mut paths = RunPaths {
             out: Some("first".into()),
             dir: None,
             binary: None,
             next_binary: None,
         };
-        assert_eq!(place.repeat("run a".to_owned()), "run a");
-        (place.dir, place.next_binary) = (Some("there".into()), Some("v2/quorate".into()));
+        assert_eq!(paths.repeat("run a".to_owned()), "run a");
+        (paths.dir, paths.next_binary) = (Some("there".into()), Some("v2/quorate".into()));
         assert_eq!(
-            place.repeat("run a".to_owned()),
+            paths.repeat("run a".to_owned()),
             "run a --dir there --next-binary v2/quorate"
         );
     }

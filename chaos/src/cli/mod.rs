@@ -1,7 +1,7 @@
-//! What a person may ask of the chaos tool, and how it ends.
+//! The subcommands and exit codes of `quorate-chaos`.
 
-/// Writes a line to standard output. That nobody reads it any more (`| head`) is no failure, least of all while faults are open.
-macro_rules! tell {
+/// Like `println!`, but ignores write errors. A closed pipe (`| head`) must not abort the tool, especially while faults are active.
+macro_rules! print_line {
     ($($text:tt)*) => {{
         use std::io::Write as _;
         let _ = writeln!(std::io::stdout(), $($text)*);
@@ -9,21 +9,21 @@ macro_rules! tell {
 }
 
 mod application;
+mod catalog;
 mod check;
 mod cluster;
 mod experiment;
-mod shelf;
+mod maintenance;
 mod soak;
-mod upkeep;
 
 use std::future::Future;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use quorate_chaos::cluster::{Cluster, ClusterError};
-use quorate_chaos::run::{ArenaError, RunError};
+use quorate_chaos::run::{RunError, TestbedError};
 
-/// Breaks real Quorate clusters on purpose, and says what became of them.
+/// Inject faults into a local Quorate cluster and check that it behaves correctly.
 #[derive(Debug, Parser)]
 #[command(version, after_help = EXIT_CODES)]
 pub(crate) struct Arguments {
@@ -31,52 +31,57 @@ pub(crate) struct Arguments {
     tool: Tool,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 all went well; 1 a promise was broken, or the cluster was not well (again) when it had to be; 2 wrong usage, or a\n\
-     mistake in a file; 3 the cluster was not well at the start; 4 interrupted or given up; 5 a fault could not be injected or had no\n\
-     effect; 6 something was left behind";
+const EXIT_CODES: &str = "Exit codes:\n  \
+    0  Success\n  \
+    1  An invariant was broken, or the cluster was unhealthy for too long\n  \
+    2  The arguments or the experiment file are invalid\n  \
+    3  The cluster was unhealthy at the start\n  \
+    4  The run was interrupted or aborted\n  \
+    5  A fault could not be injected or had no effect\n  \
+    6  Cleanup failed";
 
 #[derive(Debug, Subcommand)]
 enum Tool {
-    /// Run an experiment: a file, or the name of a ready one.
+    /// Run a built-in experiment or an experiment file.
     Run(experiment::Run),
-    /// Run a plan again, as it was written by `run`.
+    /// Run the saved plan of an earlier run again.
     Replay(experiment::Replay),
-    /// Run drawn experiments one after the other, until time is over or a promise is broken.
+    /// Run rounds of random faults until the time is up or a round fails.
     Soak(soak::Arguments),
-    /// List the ready experiments, or print one.
-    Experiments(shelf::Experiments),
-    /// List the actions that experiments may name.
+    /// List the built-in experiments, or print the file of one experiment.
+    Experiments(catalog::Experiments),
+    /// List the actions that experiment files can use.
     Actions,
-    /// Say what can be injected on this machine, by what, and why the rest cannot.
-    Doctor(upkeep::Doctor),
-    /// A cluster of real processes, each on a machine of its own.
+    /// Check which faults can be injected on this machine, and show what is missing.
+    Doctor(maintenance::Doctor),
+    /// Start and control a local test cluster.
     Cluster(cluster::Arguments),
-    /// End the run that is going on, with all its faults.
-    Stop(upkeep::At),
-    /// Undo all faults and end the cluster, whatever became of who started them.
-    Clean(upkeep::At),
+    /// Stop the running experiment and undo its faults.
+    Stop(maintenance::ClusterDirectory),
+    /// Remove the cluster and all its faults, even after a run has crashed.
+    Clean(maintenance::ClusterDirectory),
     #[command(hide = true)]
-    Guard(upkeep::Guard),
+    Guard(maintenance::Guard),
     #[command(hide = true)]
-    Delay(upkeep::Delay),
-    /// Judge the history of a run again, and write its report anew.
+    Delay(maintenance::Delay),
+    /// Check the history of an earlier run again and regenerate its report.
     Check(check::Arguments),
 }
 
-/// How a run of the tool failed. The number of each kind is part of the tool's interface.
+/// Why a command failed. Each variant has an exit code, which is part of the tool's public interface.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// A promise was broken, or the cluster was not as it had to be.
+    /// An invariant was violated, or the cluster was unhealthy for too long.
     Broken(String),
-    /// A wrong argument, or something named that is not there.
+    /// An argument is invalid, or names something that does not exist.
     Usage(String),
-    /// The cluster does not serve, so nothing can be tried on it.
+    /// The cluster is not ready, so the experiment cannot start.
     NotServing(String),
-    /// Ended by the user, or by a condition of the experiment.
+    /// The user or an abort condition stopped the run.
     Interrupted(String),
     /// The fault could not be injected, or had no effect.
     NoEffect(String),
-    /// Something is still there that should not be.
+    /// Cleanup left a process, file or fault behind.
     LeftBehind(String),
 }
 
@@ -129,11 +134,11 @@ impl From<ClusterError> for Failure {
     }
 }
 
-impl From<ArenaError> for Failure {
-    fn from(error: ArenaError) -> Self {
+impl From<TestbedError> for Failure {
+    fn from(error: TestbedError) -> Self {
         match error {
-            ArenaError::Unfit(what) => Self::Usage(what),
-            ArenaError::Cluster(error) => error.into(),
+            TestbedError::Unfit(what) => Self::Usage(what),
+            TestbedError::Cluster(error) => error.into(),
         }
     }
 }
@@ -155,61 +160,61 @@ impl From<RunError> for Failure {
     }
 }
 
-/// Does what was asked.
+/// Runs the selected subcommand.
 pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.tool {
         Tool::Run(arguments) => experiment::run(arguments),
         Tool::Replay(arguments) => experiment::replay(arguments),
         Tool::Check(arguments) => check::run(&arguments),
         Tool::Soak(arguments) => soak::run(&arguments),
-        Tool::Experiments(arguments) => shelf::experiments(&arguments),
+        Tool::Experiments(arguments) => catalog::experiments(&arguments),
         Tool::Actions => {
-            shelf::actions();
+            catalog::actions();
             Ok(())
         }
-        Tool::Doctor(arguments) => upkeep::doctor(&arguments),
+        Tool::Doctor(arguments) => maintenance::doctor(&arguments),
         Tool::Cluster(arguments) => cluster::run(arguments),
-        Tool::Stop(at) => upkeep::stop(&at),
-        Tool::Clean(at) => upkeep::clean(&at),
-        Tool::Guard(arguments) => upkeep::guard(&arguments),
-        Tool::Delay(arguments) => upkeep::delay(arguments),
+        Tool::Stop(at) => maintenance::stop(&at),
+        Tool::Clean(at) => maintenance::clean(&at),
+        Tool::Guard(arguments) => maintenance::guard(&arguments),
+        Tool::Delay(arguments) => maintenance::delay(arguments),
     }
 }
 
-/// Where a cluster is if nobody says so.
-fn usual_directory() -> PathBuf {
+/// The cluster's directory when `--dir` is not given.
+fn default_directory() -> PathBuf {
     std::env::temp_dir().join("quorate-chaos")
 }
 
-/// The quorate binary, if nobody names one: the one beside this tool.
+/// Finds the quorate binary: the given path, or `quorate` in the same directory as this tool.
 fn binary(named: Option<PathBuf>) -> Result<PathBuf, Failure> {
     let own = || std::env::current_exe().map(|own| own.with_file_name("quorate"));
     let binary = match named {
         Some(binary) => binary,
-        None => {
-            own().map_err(|error| Failure::Usage(format!("find this tool's own file: {error}")))?
-        }
+        None => own().map_err(|error| {
+            Failure::Usage(format!("cannot find this tool's executable: {error}"))
+        })?,
     };
     if binary.is_file() {
         return Ok(binary);
     }
     Err(Failure::Usage(format!(
-        "{} is not there; build it, or name it by --binary",
+        "the binary {} does not exist; build it, or give its path with --binary",
         binary.display()
     )))
 }
 
-/// Waits for something, where a cluster's addresses are known.
-fn within<T>(
+/// Enters the cluster's network namespace and runs `future` to completion.
+fn block_on_in_cluster<T>(
     cluster: &Cluster,
     future: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     cluster.enter()?;
-    // Made only now: its threads are where this one is.
+    // Create the runtime after entering the namespace, so that its threads inherit the namespace.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     runtime
-        .map_err(|error| Failure::Usage(format!("start a runtime: {error}")))?
+        .map_err(|error| Failure::Usage(format!("cannot start the async runtime: {error}")))?
         .block_on(future)
 }

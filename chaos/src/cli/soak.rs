@@ -1,6 +1,6 @@
-//! `soak`: drawn experiments, one after the other, each on a fresh cluster, for hours.
+//! `quorate-chaos soak`: runs rounds of random faults for hours, each round on a fresh cluster.
 //!
-//! Nothing grows with the hours: a round's cluster goes with it, and so does its history, if all was well.
+//! To limit disk usage, each round's cluster is removed afterwards. The round's history is also removed if the round passed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,74 +11,81 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_chaos::experiment::{Experiment, Problems, Random};
 use quorate_chaos::plan::{Plan, draw};
-use quorate_chaos::report::{Outcome, Trouble};
+use quorate_chaos::report::{Outcome, RunFailure};
 use serde::Serialize;
 
 use super::Failure;
-use super::experiment::{Place, ended, find, listen, on_cluster};
+use super::experiment::{RunPaths, exit_result, find, listen, on_cluster};
 
-/// From one fault to the next, on average, for each degree of intensity.
+/// The average time between faults at intensity 1. Intensity N injects N times as many faults.
 const SECONDS_A_FAULT: u32 = 20;
 
-/// The figures of all rounds, in the folder of the soak.
+/// The file in the output directory that holds the totals of all rounds.
 const TALLY_FILE: &str = "soak.json";
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// How long; the round that is underway then is finished
+    /// How long to run. The round in progress at the deadline is completed
     #[arg(long, default_value_t = 1.0, value_name = "HOURS")]
     hours: f64,
-    /// How much is broken at a time; what would take a majority away, or meet another fault, is left out
+    /// Number of faults per 20 seconds. Faults that would break the quorum or conflict with another fault are skipped
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=10))]
     intensity: u32,
-    /// In which time faults begin in each round. Clusters that live longer find other things; shorter rounds are easier to understand
+    /// Period in which each round's faults begin. Longer rounds can find different bugs, and shorter rounds are easier to analyze
     #[arg(long, default_value_t = 240, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3_600))]
     round: u32,
-    /// Where random choices begin; each round has the next seed
+    /// Seed of the first round. Each further round adds 1
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The experiment whose actions are drawn: one with `random`
+    /// Experiment to choose actions from. It must have a `random` section
     #[arg(long, default_value = "mixed", value_name = "EXPERIMENT")]
     experiment: String,
     #[command(flatten)]
-    place: Place,
+    paths: RunPaths,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let (file, experiment) = find_drawn(arguments)?;
+    let (file, experiment) = load_random_experiment(arguments)?;
     let end = end_after(arguments.hours)?;
-    let place = &arguments.place;
-    let top = place.folder(&format!("chaos-soak-{}", arguments.seed));
-    tell!("each round is written to {}", top.display());
+    let paths = &arguments.paths;
+    let top = paths.folder(&format!("chaos-soak-{}", arguments.seed));
+    print_line!("Writing each round's results to {}", top.display());
     let stop = listen()?;
     let mut tally = Tally::default();
     for seed in arguments.seed.. {
         if Instant::now() >= end {
             break;
         }
-        if stop.is_told() {
+        if stop.is_requested() {
             return Err(Failure::Interrupted("interrupted".to_owned()));
         }
         let (out, repeat) = (top.join(seed.to_string()), arguments.repeat(seed));
-        let outcome = plan(&experiment, &file, seed, place)
-            .and_then(|plan| on_cluster(&plan, place, &out, repeat.clone(), &stop))
-            .inspect_err(|_| tell!("seed {seed} came to no verdict\nagain: {repeat}"))?;
+        let outcome = plan(&experiment, &file, seed, paths)
+            .and_then(|plan| on_cluster(&plan, paths, &out, repeat.clone(), &stop))
+            .inspect_err(|_| {
+                print_line!(
+                    "The round with seed {seed} ended without a verdict.\nTo repeat it: {repeat}"
+                )
+            })?;
         tally.take(&outcome);
         tally.write(&top)?;
-        tell!("seed {seed}: {}; so far {tally}", word(&outcome));
-        if !goes_on(&outcome) {
+        print_line!("seed {seed}: {}; so far {tally}", status_label(&outcome));
+        if !should_continue(&outcome) {
             let verdict = &outcome.verdict;
-            tell!("\n{verdict}\n\nkept: {}\nagain: {repeat}", out.display());
-            return ended(&outcome);
+            print_line!(
+                "\n{verdict}\n\nThe results are in {}\nTo repeat the round: {repeat}",
+                out.display()
+            );
+            return exit_result(&outcome);
         }
         if outcome.troubles.is_empty() {
-            forget(&out);
+            prune_output(&out);
         }
     }
     match tally.rounds_without_effect {
         0 => Ok(()),
         count => Err(Failure::NoEffect(format!(
-            "in {count} of {} rounds a fault had no effect; their verdicts in {} say which",
+            "a fault had no effect in {count} of {} rounds; see their verdicts in {}",
             tally.rounds,
             top.display()
         ))),
@@ -86,21 +93,21 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 impl Arguments {
-    /// The command that does one round again.
+    /// The command that repeats the round with this seed.
     fn repeat(&self, seed: u64) -> String {
-        self.place.repeat(format!(
+        self.paths.repeat(format!(
             "quorate-chaos soak --hours 0.001 --round {} --intensity {} --seed {seed} --experiment {}",
             self.round, self.intensity, self.experiment
         ))
     }
 }
 
-/// The experiment, with as many faults as are asked for.
-fn find_drawn(arguments: &Arguments) -> Result<(String, Experiment), Failure> {
+/// Loads the experiment, and sets its number of faults and their period from `--intensity` and `--round`.
+fn load_random_experiment(arguments: &Arguments) -> Result<(String, Experiment), Failure> {
     let (file, mut experiment) = find(&arguments.experiment)?;
     if experiment.random.is_none() {
         return Err(Failure::Usage(format!(
-            "{file} draws nothing: it has no `random`; `run` is for experiments as they are written"
+            "{file} has no `random` section, which soak needs; add one, or use `quorate-chaos run`"
         )));
     }
     experiment.random = Some(Random {
@@ -114,34 +121,34 @@ fn end_after(hours: f64) -> Result<Instant, Failure> {
     let length = Duration::try_from_secs_f64(hours * 3_600.0).ok();
     length
         .and_then(|length| Instant::now().checked_add(length))
-        .ok_or_else(|| Failure::Usage(format!("--hours: {hours:?} is no length of time")))
+        .ok_or_else(|| Failure::Usage(format!("--hours: {hours:?} is not a valid duration")))
 }
 
-/// What is done in a round. A cluster that is there may be of another size than the file's.
-fn plan(experiment: &Experiment, file: &str, seed: u64, place: &Place) -> Result<Plan, Failure> {
-    let census = place.census(experiment.frame.cluster)?;
-    draw(experiment, seed, &census).map_err(|all| {
+/// Generates a round's plan. If a cluster already exists, its size overrides the size in the file.
+fn plan(experiment: &Experiment, file: &str, seed: u64, paths: &RunPaths) -> Result<Plan, Failure> {
+    let roster = paths.roster(experiment.frame.cluster)?;
+    draw(experiment, seed, &roster).map_err(|all| {
         let file = file.to_owned();
         Failure::Usage(Problems { file, all }.to_string())
     })
 }
 
-/// Whether there is another round after this one. A fault without effect breaks nothing: a night is not given up for it, and fails in the end.
-fn goes_on(outcome: &Outcome) -> bool {
-    let had_no_effect = |trouble: &Trouble| matches!(trouble, Trouble::NoEffect(_));
+/// Whether to continue with the next round. A fault without effect does not stop a long soak, but makes it fail at the end.
+fn should_continue(outcome: &Outcome) -> bool {
+    let had_no_effect = |trouble: &RunFailure| matches!(trouble, RunFailure::NoEffect(_));
     outcome.first_broken().is_none() && outcome.troubles.iter().all(had_no_effect)
 }
 
-fn word(outcome: &Outcome) -> &'static str {
-    match ended(outcome) {
-        Ok(()) => "all well",
-        Err(_) if goes_on(outcome) => "a fault had no effect",
-        Err(Failure::Interrupted(_)) => "given up",
+fn status_label(outcome: &Outcome) -> &'static str {
+    match exit_result(outcome) {
+        Ok(()) => "passed",
+        Err(_) if should_continue(outcome) => "a fault had no effect",
+        Err(Failure::Interrupted(_)) => "aborted",
         Err(_) => "FAILED",
     }
 }
 
-/// What came of all rounds so far. It is written down after each, so that the figures of a night are there however it ends.
+/// The totals of all rounds so far. They are saved after each round, so that they survive an interrupted soak.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Tally {
@@ -149,7 +156,7 @@ struct Tally {
     rounds_without_effect: u64,
     minutes: f64,
     calls: u64,
-    /// By kind.
+    /// The number of faults of each kind.
     faults: BTreeMap<String, u64>,
 }
 
@@ -157,7 +164,8 @@ impl Tally {
     fn take(&mut self, outcome: &Outcome) {
         let verdict = &outcome.verdict;
         self.rounds += 1;
-        self.rounds_without_effect += u64::from(!outcome.troubles.is_empty() && goes_on(outcome));
+        self.rounds_without_effect +=
+            u64::from(!outcome.troubles.is_empty() && should_continue(outcome));
         self.minutes += verdict.lasted_s / 60.0;
         self.calls += verdict.counts.calls;
         for (kind, count) in &verdict.counts.faults {
@@ -188,11 +196,11 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Of a round in which all went well the verdict is enough.
-fn forget(out: &Path) {
+/// Deletes the output of a round that passed, except for its verdict and plan.
+fn prune_output(out: &Path) {
     for entry in fs::read_dir(out).into_iter().flatten().flatten() {
         if entry.file_name() != "verdict.json" && entry.file_name() != "plan.json" {
-            // What cannot be removed takes room, and does no other harm.
+            // A file that cannot be removed only wastes disk space.
             let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
         }
     }
@@ -200,19 +208,19 @@ fn forget(out: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use quorate_judge::Court;
+    use quorate_judge::Checker;
 
     use super::*;
 
     #[test]
-    fn a_night_ends_for_what_is_broken_and_not_for_a_fault_without_effect() {
-        let outcome = |troubles: &[Trouble]| Outcome {
-            verdict: Court::default().close(),
+    fn a_fault_without_effect_does_not_stop_a_soak() {
+        let outcome = |troubles: &[RunFailure]| Outcome {
+            verdict: Checker::default().close(),
             troubles: troubles.to_vec(),
         };
         let (weak, unwell) = (
-            Trouble::NoEffect("cut".to_owned()),
-            Trouble::Unwell("api".to_owned()),
+            RunFailure::NoEffect("cut".to_owned()),
+            RunFailure::Unwell("api".to_owned()),
         );
         let mut tally = Tally::default();
         for (troubles, expected) in [
@@ -222,13 +230,13 @@ mod tests {
         ] {
             let outcome = outcome(&troubles);
             tally.take(&outcome);
-            assert_eq!(goes_on(&outcome), expected, "{troubles:?}");
+            assert_eq!(should_continue(&outcome), expected, "{troubles:?}");
         }
         assert_eq!((tally.rounds, tally.rounds_without_effect), (3, 1));
     }
 
     #[test]
-    fn a_soak_has_an_end() {
+    fn invalid_hours_are_rejected() {
         end_after(8.0).unwrap();
         for hours in [-1.0, f64::NAN, 1e300] {
             assert_eq!(end_after(hours).unwrap_err().code(), 2);

@@ -1,4 +1,4 @@
-//! The directory of a cluster that is to be: nothing may be in it, and the key that the nodes share is put there.
+//! Prepares the directory of a new cluster: checks that it is empty and writes the nodes' shared key.
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
@@ -6,23 +6,23 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use super::error::while_;
+use super::error::failed_to;
 use super::{ClusterError, KEY_FILE, STATE_FILE};
 
-/// Refuses a directory that holds anything: when a cluster ends, its directory is removed with all that is in it.
+/// Rejects a non-empty directory, because removing the cluster later deletes the entire directory.
 pub(super) fn must_be_empty(directory: &Path) -> Result<(), ClusterError> {
-    let mut entries = fs::read_dir(directory).map_err(while_("look into the directory"))?;
+    let mut entries = fs::read_dir(directory).map_err(failed_to("read the cluster's directory"))?;
     let (what, remedy) = if directory.join(STATE_FILE).exists() {
-        ("a cluster", "`cluster down` ends it")
+        ("a cluster", "remove it with `quorate-chaos cluster down`")
     } else if directory.join(KEY_FILE).exists() {
         (
-            "what is left of a cluster",
-            "`quorate-chaos clean` removes it",
+            "the remains of a cluster",
+            "remove them with `quorate-chaos clean`",
         )
     } else if entries.next().is_some() {
         (
-            "something else",
-            "name a directory that is empty or not there yet",
+            "other files",
+            "choose a directory that is empty or does not exist",
         )
     } else {
         return Ok(());
@@ -34,7 +34,7 @@ pub(super) fn must_be_empty(directory: &Path) -> Result<(), ClusterError> {
     })
 }
 
-/// As a node makes one: 32 bytes in hexadecimal, for this user alone.
+/// Writes a key file in the format that nodes use: 32 bytes in hexadecimal, readable only by the owner.
 pub(super) fn write_key_file(path: &Path) -> io::Result<()> {
     let random = || RandomState::new().hash_one(std::process::id());
     let digits: String = (0..4).map(|_| format!("{:016x}", random())).collect();
@@ -55,7 +55,7 @@ mod tests {
     use crate::cluster::{Cluster, ClusterOptions};
 
     #[test]
-    fn what_is_there_already_is_never_taken_for_a_cluster_to_be() {
+    fn a_non_empty_directory_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         must_be_empty(folder.path()).unwrap();
         for (name, remedy) in [
@@ -64,8 +64,8 @@ mod tests {
             (STATE_FILE, "cluster down"),
         ] {
             fs::write(folder.path().join(name), "").unwrap();
-            let said = must_be_empty(folder.path()).unwrap_err().to_string();
-            assert!(said.contains(remedy), "{said}");
+            let message = must_be_empty(folder.path()).unwrap_err().to_string();
+            assert!(message.contains(remedy), "{message}");
         }
     }
 
@@ -73,17 +73,17 @@ mod tests {
     fn a_failed_start_is_not_in_the_way_of_the_next() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path().join("cluster");
-        // The system takes no such name, so that nothing can be started.
+        // A path that contains a NUL byte cannot be executed, so the launch fails.
         let options = ClusterOptions::new(PathBuf::from("quorate\0"), directory.clone());
         for _ in 0..2 {
             let error = Cluster::launch(&options).unwrap_err();
-            assert_eq!(error.to_string(), "start n1");
+            assert_eq!(error.to_string(), "cannot start n1");
             assert!(!directory.exists());
         }
     }
 
     #[test]
-    fn a_cluster_has_one_name_whatever_it_is_called() {
+    fn opening_a_cluster_resolves_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let real = fs::canonicalize(folder.path()).unwrap().join("real");
         fs::create_dir(&real).unwrap();

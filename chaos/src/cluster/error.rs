@@ -1,90 +1,90 @@
-//! What can go wrong with a cluster, with what was being done and what to do next.
+//! The error type for operations on a local cluster.
 
 use std::io;
 use std::path::PathBuf;
 
 use quorate_client::ConfigError;
 
-/// Why something could not be done to a cluster.
+/// Why an operation on a cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// There is no cluster in this directory.
     #[error("there is no cluster in {}", directory.display())]
     Missing {
-        /// Where it was looked for.
+        /// The directory that was searched.
         directory: PathBuf,
     },
-    /// There is something in this directory already, which would be removed together with a new cluster.
-    #[error("there is {what} in {} already; {remedy}", directory.display())]
+    /// The directory for a new cluster is not empty. Its contents would be deleted along with the cluster.
+    #[error("{} already contains {what}; {remedy}", directory.display())]
     Exists {
-        /// Where it is.
+        /// The directory.
         directory: PathBuf,
-        /// What it is.
+        /// A description of the directory's contents.
         what: &'static str,
-        /// What to do about it.
+        /// Advice for the user.
         remedy: &'static str,
     },
     /// No member has this name.
-    #[error("there is no member {name}; there are {known}")]
+    #[error("there is no member {name}; choose from: {known}")]
     Unknown {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// What there is.
+        /// The valid names.
         known: String,
     },
-    /// A member is not in the condition that the fault needs.
+    /// A member is in the wrong state for the operation.
     #[error("{name} is {condition}, so it cannot be {wanted}")]
     Condition {
         /// The member.
         name: String,
-        /// What it is.
+        /// The member's state: running, paused or down.
         condition: &'static str,
-        /// What it was to be.
+        /// The requested operation, as a past participle such as "resumed".
         wanted: &'static str,
     },
-    /// Members have no machines of their own, which this would take.
+    /// The operation needs a separate machine for the member, but the cluster runs on the loopback interface.
     #[error(
-        "{name} has no machine of its own: the cluster runs on this host's loopback; `cluster up` as root gives each member one"
+        "{name} has no separate machine, because the cluster runs on the loopback interface; run `quorate-chaos cluster up` as root, without --loopback"
     )]
     NoMachines {
         /// The member.
         name: String,
     },
-    /// A fault was injected and nothing shows it.
+    /// A fault was injected, but had no measurable effect.
     #[error("{fault} had no effect: {proof}")]
     NoEffect {
-        /// Which.
+        /// The fault's name and description.
         fault: String,
-        /// What was to show it.
+        /// The measurement that should have shown an effect.
         proof: String,
     },
-    /// The cluster does not serve.
+    /// The cluster is not ready to serve requests.
     #[error("{what}")]
     NotServing {
-        /// What is missing, with the end of a log where a process has ended.
+        /// The reason. If a process has exited, this includes the last lines of its log.
         what: String,
     },
-    /// Something of the cluster could not be removed.
-    #[error("left behind: {what}")]
+    /// Part of the cluster could not be cleaned up.
+    #[error("cleanup left behind: {what}")]
     LeftBehind {
-        /// What is still there.
+        /// A description of the leftovers.
         what: String,
     },
-    /// The operating system refused.
-    #[error("{doing}")]
+    /// A system call or an external program failed.
+    #[error("cannot {doing}")]
     System {
-        /// What was being done.
+        /// The failed operation, as a verb phrase such as "start n1".
         doing: String,
-        /// Why it failed.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A client of the cluster could not be made.
-    #[error("make a client of the cluster")]
+    /// An API client could not be created.
+    #[error("cannot create an API client for the cluster")]
     Client(#[from] ConfigError),
 }
 
-/// Says what was being done when the operating system refused.
-pub(crate) fn while_(doing: impl Into<String>) -> impl FnOnce(io::Error) -> ClusterError {
+/// Returns a `map_err` adapter that wraps an I/O error with the name of the failed operation.
+pub(crate) fn failed_to(doing: impl Into<String>) -> impl FnOnce(io::Error) -> ClusterError {
     let doing = doing.into();
     move |source| ClusterError::System { doing, source }
 }

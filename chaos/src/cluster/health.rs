@@ -1,4 +1,4 @@
-//! What a node says of itself on its health port, asked without any HTTP library: one request, one short answer.
+//! A minimal HTTP client for a node's health port. It sends one request and reads one short response.
 
 use std::io;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A paused process accepts connections and says nothing; a living one answers in milliseconds.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// A running node responds in milliseconds. A paused node accepts the connection but never responds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An answer of the health port.
+/// A response from the health port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
     /// The HTTP status: 200 or 503.
@@ -19,14 +19,14 @@ pub struct Health {
     pub body: String,
 }
 
-/// Asks for `path` at `address`.
+/// Sends a GET request for `path` to `address`.
 ///
 /// # Errors
-/// Where nothing answers in time, or not in HTTP.
+/// If the connection fails, the request times out, or the response is not HTTP.
 pub async fn ask(address: &str, path: &str) -> io::Result<Health> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
-        // HTTP/1.0 has no chunks and ends the answer by closing the connection.
+        // HTTP/1.0 has no chunked encoding, and the server ends the response by closing the connection.
         stream
             .write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())
             .await?;
@@ -34,10 +34,11 @@ pub async fn ask(address: &str, path: &str) -> io::Result<Health> {
         stream.read_to_string(&mut answer).await?;
         io::Result::Ok(answer)
     };
-    let answer = timeout(ANSWER_LIMIT, exchange)
+    let answer = timeout(RESPONSE_TIMEOUT, exchange)
         .await
         .map_err(io::Error::from)??;
-    parse(&answer).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no HTTP answer"))
+    parse(&answer)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the response is not valid HTTP"))
 }
 
 fn parse(answer: &str) -> Option<Health> {

@@ -1,14 +1,14 @@
-//! Changes to the members of a running cluster: another node on the same machine, or other settings.
+//! Adds a node to a running cluster, or changes a member's settings.
 
 use std::collections::BTreeMap;
 
-use super::error::while_;
+use super::error::failed_to;
 use super::member::{Addresses, Member, Role};
 use super::process::Invocation;
 use super::{Cluster, ClusterError, ports};
 
-/// Settings that are the new node's own, each with a value; the others it has from the first.
-const OWN: [&str; 6] = [
+/// The flags that differ between nodes. Each takes a value. A new node copies all other flags from `n1`.
+const PER_NODE_FLAGS: [&str; 6] = [
     "--node-id",
     "--nodes",
     "--api",
@@ -18,7 +18,7 @@ const OWN: [&str; 6] = [
 ];
 
 impl Cluster {
-    /// Changes the arguments and the variables with which a member is started from now on.
+    /// Changes a member's arguments and environment variables. The change takes effect at the member's next start.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -42,14 +42,14 @@ impl Cluster {
         self.save()
     }
 
-    /// Starts a node more, which joins by `token`; gives its name. It does not wait until it serves.
+    /// Starts a new node that joins with `token`, and returns its name. Does not wait for the node to become ready.
     ///
     /// # Errors
     /// See [`ClusterError`].
     pub fn join(&mut self, token: &str) -> Result<String, ClusterError> {
         let id = token.split('.').next().unwrap_or_default();
         let name = format!("n{id}");
-        let free = ports::free(3).map_err(while_("find free ports"))?;
+        let free = ports::free(3).map_err(failed_to("find free ports"))?;
         let local = |at: usize| format!("127.0.0.1:{}", free[at]);
         let addresses = Addresses {
             api: local(0),
@@ -92,12 +92,12 @@ impl Cluster {
     }
 }
 
-/// The arguments without those that belong to one node.
+/// Returns `arguments` without the node-specific flags and their values.
 fn shared(arguments: &[String]) -> Vec<String> {
     let mut rest = arguments.iter();
     let mut kept = Vec::new();
     while let Some(argument) = rest.next() {
-        if OWN.contains(&argument.as_str()) {
+        if PER_NODE_FLAGS.contains(&argument.as_str()) {
             rest.next();
         } else {
             kept.push(argument.clone());

@@ -1,6 +1,8 @@
-//! What agents leave behind on purpose: tasks go on when their agent is gone, so a cluster that is to vanish must end
-//! them itself. Processes are known by their working directory or by the directory in their arguments, containers by
-//! the account in their task's ARN.
+//! Cleans up the processes and containers that remain after a cluster's members have exited.
+//!
+//! Tasks outlive their agent by design, so they must be killed separately. A process belongs to the cluster if its working
+//! directory or one of its arguments is inside the cluster's directory. A container belongs to the cluster if its task ARN has
+//! the cluster's account.
 
 use std::fs;
 use std::io;
@@ -12,39 +14,39 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::ClusterError;
-use super::error::while_;
+use super::error::failed_to;
 use super::process::{ProcessId, mentioning, working_under};
 
-/// What guards a task sees it die, puts away its cgroup and ends by itself; after this time it is ended too.
-const GUARD_LIMIT: Duration = Duration::from_secs(5);
+/// How long a task's shim gets to notice that the task died, remove its cgroup and exit. After this time the shim is killed too.
+const SHIM_GRACE: Duration = Duration::from_secs(5);
 
-/// When what is still there after a kill is not only late.
+/// How long to wait for killed processes to disappear before reporting them as leftovers.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 
-/// How often it is looked at again.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The pause between scans for remaining processes.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The label that an agent puts on every container.
 const TASK_LABEL: &str = "org.quorate.task-arn";
 
-/// Ends every process that works under the directory of a cluster or was told of it. Gives how many are still there.
+/// Kills every process that belongs to the cluster in `directory`. Returns the number of survivors.
 pub(super) fn end_processes(directory: &Path) -> usize {
-    end_within(directory, GUARD_LIMIT)
+    end_within(directory, SHIM_GRACE)
 }
 
-/// Ends every process that works under the directory of an agent or was told of it, as a machine without power does: all at once, so that
-/// nobody is left to write down how the others ended. Gives how many are still there.
+/// Kills every process that belongs to the agent in `directory`. As in a power cut, all die at once, so no shim records an exit
+/// code. Returns the number of survivors.
 pub(super) fn end_machine(directory: &Path) -> usize {
     end_within(directory, Duration::ZERO)
 }
 
-/// Ends all that runs for a cluster whose state file is not there, as when its start was cut short.
+/// Kills the processes of a cluster that has no state file, for example because its startup was interrupted.
 ///
 /// # Errors
-/// [`ClusterError::LeftBehind`] says how many processes could not be ended.
+/// [`ClusterError::LeftBehind`] with the number of processes that survived.
 pub fn end_leftovers(directory: &Path) -> Result<(), ClusterError> {
-    // Processes were told of it by its one real name.
-    let directory = fs::canonicalize(directory).map_err(while_("resolve the directory"))?;
+    // The processes' arguments contain the canonical path.
+    let directory = fs::canonicalize(directory).map_err(failed_to("resolve the directory"))?;
     match end_within(&directory, Duration::ZERO) {
         0 => Ok(()),
         left => Err(ClusterError::LeftBehind {
@@ -53,16 +55,16 @@ pub fn end_leftovers(directory: &Path) -> Result<(), ClusterError> {
     }
 }
 
-/// Ends every process that was told of a file.
+/// Kills every process that has `file` among its arguments.
 pub(crate) fn end_mentioning(file: &Path) {
     for process in mentioning(file) {
-        // It may have ended since we looked, and that is as good.
+        // The process may already have exited.
         let _ = process.signal(Signal::KILL);
     }
 }
 
-/// What guards a task has `guard_limit` to end by itself.
-fn end_within(directory: &Path, guard_limit: Duration) -> usize {
+/// Kills task processes immediately, and all other processes after `grace`. Returns the number of survivors.
+fn end_within(directory: &Path, grace: Duration) -> usize {
     let start = Instant::now();
     loop {
         let tasks = working_under(directory);
@@ -71,23 +73,23 @@ fn end_within(directory: &Path, guard_limit: Duration) -> usize {
         if left.is_empty() || start.elapsed() > KILL_LIMIT {
             return left.len();
         }
-        let doomed: &[ProcessId] = if start.elapsed() < guard_limit {
+        let doomed: &[ProcessId] = if start.elapsed() < grace {
             &tasks
         } else {
             &left
         };
         for process in doomed {
-            // It may have ended since we looked, and that is as good.
+            // The process may already have exited.
             let _ = process.signal(Signal::KILL);
         }
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
 }
 
 /// Removes every container of a task of this account.
 ///
 /// # Errors
-/// Where the engine does not do as asked. An engine that is not there has no containers.
+/// If Docker fails to remove the containers. It is not an error if Docker is unavailable.
 pub(super) fn end_containers(account: &str) -> io::Result<()> {
     let format = format!("{{{{.ID}}}} {{{{.Label \"{TASK_LABEL}\"}}}}");
     let filter = format!("label={TASK_LABEL}");

@@ -1,8 +1,8 @@
-//! A machine of its own for each member: a network namespace with one address, and a mount namespace where its disk is, if it has one.
+//! Gives each member a simulated *machine*: a network namespace with one address, and a mount namespace for its optional disk.
 //!
-//! What keeps a machine is one sleeping process, its holder. Nothing has a name in the system: when the holder and all that runs on the machine are
-//! gone, the kernel takes away interfaces, rules and mounts by itself. The machines hang on a switch that is a namespace, too. None of them
-//! reaches the host or its network, and the host reaches them only by [`Cluster::enter`].
+//! A sleeping process, the *holder*, keeps each machine's namespaces alive. The namespaces are anonymous, so the kernel removes
+//! their interfaces, firewall rules and mounts when the last process in them exits. A bridge in another namespace connects the
+//! machines. They cannot reach the host or its network, and the host can reach them only through [`Cluster::enter`].
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -17,30 +17,30 @@ use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 
-use super::error::while_;
+use super::error::failed_to;
 use super::options::{ClusterOptions, Lifetime};
 use super::process::ProcessId;
 use super::{Cluster, ClusterError, POLL_PAUSE};
 
-/// The machine from which clients call. It is nobody's member.
+/// The name of the machine on which test clients run. No member runs on it.
 pub const CLIENTS: &str = "clients";
 
-/// What all machines hang on.
+/// The name of the namespace that contains the bridge.
 const SWITCH: &str = "switch";
 
-/// Holders read from this file, in which nobody ever writes.
-const STILLNESS: &str = "stillness";
+/// Holders sleep by reading from this FIFO, which is never written to.
+const HOLDER_FIFO: &str = "stillness";
 
-/// What holders complain about.
+/// The file that receives the holders' standard error.
 const HOLDERS_LOG: &str = "machines.log";
 
-/// Where Debian has what makes interfaces and mounts, which not everybody's PATH knows.
+/// Includes the `sbin` directories, where Debian keeps network and mount tools. The user's PATH may lack them.
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A process starts, and a file system is let go of, in milliseconds, but not on a machine that is busy.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Starting a process or unmounting a file system normally takes milliseconds, but much longer on a busy host.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Debian's and everybody's place of the library that shifts a process's clock.
+/// The usual locations of libfaketime, which shifts a process's wall clock.
 const FAKETIME: [&str; 3] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1",
@@ -52,13 +52,13 @@ const FAKETIME: [&str; 3] = [
 pub struct Machine {
     /// The member's name.
     pub name: String,
-    /// Its only address, on a network that only the cluster's machines are on.
+    /// The machine's address on the cluster's private network.
     pub address: Ipv4Addr,
-    /// The zone it stands in, with others that fail together.
+    /// The availability zone. A zone fault affects all machines in the zone.
     pub zone: String,
-    /// The image of its disk, which is mounted as the member's data directory.
+    /// The disk image that is mounted as the member's data directory.
     pub disk: Option<PathBuf>,
-    /// Where the offset of its wall clock stands.
+    /// The file from which libfaketime reads the wall clock's offset.
     pub clock: Option<PathBuf>,
     pub(super) holder: ProcessId,
 }
@@ -70,28 +70,28 @@ impl Machine {
         inside(self.holder, program)
     }
 
-    /// Runs a program of the system there and gives what it printed.
+    /// Runs a program on this machine and returns its standard output.
     ///
     /// # Errors
-    /// Where it cannot be started, or fails: with what it said.
+    /// If the program cannot be started or fails. The error includes its standard error.
     pub fn run(&self, program: &str, arguments: &[&str]) -> io::Result<String> {
         finish(self.command(program).args(arguments))
     }
 
-    /// A path as seen from outside, for what only this machine has mounted.
+    /// Translates a path in this machine's mount namespace to a path that the host can open.
     #[must_use]
     pub fn path(&self, path: &Path) -> PathBuf {
         let there = path.strip_prefix("/").unwrap_or(path);
         PathBuf::from(format!("/proc/{}/root", self.holder.pid)).join(there)
     }
 
-    /// What goes before a program's name so that it runs on this machine.
+    /// The `nsenter` command prefix that runs a program on this machine.
     pub(super) fn prefix(&self) -> [String; 4] {
         prefix(self.holder)
     }
 }
 
-/// Runs a command to its end. What it printed, or why it failed in its own words.
+/// Runs a command to completion. Returns its standard output, or an error that includes its standard error.
 pub(crate) fn finish(command: &mut Command) -> io::Result<String> {
     let Output {
         status,
@@ -102,9 +102,9 @@ pub(crate) fn finish(command: &mut Command) -> io::Result<String> {
         return Ok(String::from_utf8_lossy(&stdout).into_owned());
     }
     let program = command.get_program().to_string_lossy().into_owned();
-    let said = String::from_utf8_lossy(&stderr).trim().to_owned();
+    let message = String::from_utf8_lossy(&stderr).trim().to_owned();
     Err(io::Error::other(format!(
-        "{program} ended with {status}: {said}"
+        "{program} failed with {status}: {message}"
     )))
 }
 
@@ -125,22 +125,22 @@ fn inside(holder: ProcessId, program: &str) -> Command {
     command
 }
 
-/// The machines of a cluster that is to be, running and connected. Their holders are added to `children` as they start.
+/// Creates and connects the machines of a new cluster. Each holder is added to `children` as soon as it starts.
 pub(super) fn build(
     options: &ClusterOptions,
     names: &[String],
     children: &mut Vec<Child>,
 ) -> Result<Vec<Machine>, ClusterError> {
-    let Some(wish) = &options.machines else {
+    let Some(settings) = &options.machines else {
         return Ok(Vec::new());
     };
-    let stillness = options.directory.join(STILLNESS);
-    mknodat(CWD, &stillness, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)
-        .map_err(|error| while_("make what holders wait for")(error.into()))?;
+    let fifo = options.directory.join(HOLDER_FIFO);
+    mknodat(CWD, &fifo, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)
+        .map_err(|error| failed_to("create the FIFO for the namespace holders")(error.into()))?;
     let mut hold = |name: &str| -> Result<ProcessId, ClusterError> {
         let (child, holder) = start_holder(options, name)
-            .map_err(|error| explained(error, &options.directory))
-            .map_err(while_(format!("make the machine of {name}")))?;
+            .map_err(|error| with_holder_log(error, &options.directory))
+            .map_err(failed_to(format!("create the namespaces of {name}")))?;
         children.push(child);
         Ok(holder)
     };
@@ -150,10 +150,10 @@ pub(super) fn build(
         machines.push(Machine {
             name: name.clone(),
             address: address(at),
-            zone: zone(name, wish.zones),
-            disk: (wish.disk_mib.is_some() && name.starts_with('n'))
+            zone: zone(name, settings.zones),
+            disk: (settings.disk_mib.is_some() && name.starts_with('n'))
                 .then(|| options.directory.join(format!("{name}.disk"))),
-            clock: (wish.clocks && name.starts_with('n'))
+            clock: (settings.clocks && name.starts_with('n'))
                 .then(|| options.directory.join(format!("{name}.clock"))),
             holder: hold(name)?,
         });
@@ -166,15 +166,16 @@ pub(super) fn build(
         clock: None,
         holder: hold(CLIENTS)?,
     });
-    connect(switch, &machines).map_err(while_("connect the machines"))?;
+    connect(switch, &machines).map_err(failed_to("connect the machines"))?;
     for machine in &machines {
-        furnish(machine, wish.disk_mib, &options.directory)
-            .map_err(while_(format!("furnish the machine of {}", machine.name)))?;
+        set_up_disk_and_clock(machine, settings.disk_mib, &options.directory).map_err(
+            failed_to(format!("set up the disk and clock of {}", machine.name)),
+        )?;
     }
     Ok(machines)
 }
 
-/// The address of a member's machine, from the range that is kept for measurements between machines.
+/// The address of the member at position `at`, from the range reserved for network benchmarks (198.18.0.0/15).
 pub(super) fn address(at: usize) -> Ipv4Addr {
     Ipv4Addr::new(
         198,
@@ -184,7 +185,7 @@ pub(super) fn address(at: usize) -> Ipv4Addr {
     )
 }
 
-/// Members of each kind are dealt out to the zones in turn.
+/// A member's zone. Nodes and agents are each assigned to the zones round-robin.
 pub(crate) fn zone(name: &str, zones: usize) -> String {
     let number: usize = name[1..].parse().unwrap_or_default();
     let letter = u8::try_from(number.saturating_sub(1) % zones.clamp(1, 26)).unwrap_or_default();
@@ -213,35 +214,36 @@ fn start_holder(options: &ClusterOptions, name: &str) -> io::Result<(Child, Proc
         "sh",
         "-c",
     ]);
-    // The directory among its arguments is what a later process knows it by.
+    // Passing the directory as an argument lets a later cleanup find this process.
     command
         .args([r#"read -r _ <>"$1/$2""#, "machine"])
         .arg(&options.directory)
-        .args([STILLNESS, name]);
+        .args([HOLDER_FIFO, name]);
     let child = command
         .current_dir("/")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(File::create(options.directory.join(HOLDERS_LOG))?)
         .spawn()?;
-    let holder = ProcessId::of(child.id()).ok_or_else(|| io::Error::other("it ended at once"))?;
+    let holder = ProcessId::of(child.id())
+        .ok_or_else(|| io::Error::other("the namespace holder exited immediately"))?;
     let is_there = || {
         fs::read_to_string(format!("/proc/{}/comm", holder.pid)).is_ok_and(|name| name == "sh\n")
     };
-    wait_until("its holder", is_there)?;
+    wait_until("the namespace holder to start", is_there)?;
     Ok((child, holder))
 }
 
-/// A start that fails leaves no files, so what the holder complained about goes with the error.
-fn explained(error: io::Error, directory: &Path) -> io::Error {
-    let said = fs::read_to_string(directory.join(HOLDERS_LOG)).unwrap_or_default();
-    match said.trim() {
+/// Adds the holder's standard error to `error`, because a failed launch deletes the log file.
+fn with_holder_log(error: io::Error, directory: &Path) -> io::Error {
+    let message = fs::read_to_string(directory.join(HOLDERS_LOG)).unwrap_or_default();
+    match message.trim() {
         "" => error,
-        said => io::Error::new(error.kind(), format!("{error}: {said}")),
+        message => io::Error::new(error.kind(), format!("{error}: {message}")),
     }
 }
 
-/// A cable from each machine to the switch.
+/// Connects each machine to the bridge with a veth pair, and assigns its address.
 fn connect(switch: ProcessId, machines: &[Machine]) -> io::Result<()> {
     let mut lines = "link add br0 type bridge\nlink set br0 up\n".to_owned();
     for machine in machines {
@@ -281,8 +283,12 @@ fn batch(holder: ProcessId, lines: &str) -> io::Result<()> {
     ))
 }
 
-/// What the machine has besides its network.
-fn furnish(machine: &Machine, disk_mib: Option<u64>, directory: &Path) -> io::Result<()> {
+/// Creates the machine's clock file and disk, if it is configured to have them.
+fn set_up_disk_and_clock(
+    machine: &Machine,
+    disk_mib: Option<u64>,
+    directory: &Path,
+) -> io::Result<()> {
     if let Some(clock) = &machine.clock {
         fs::write(clock, "+0")?;
     }
@@ -290,7 +296,7 @@ fn furnish(machine: &Machine, disk_mib: Option<u64>, directory: &Path) -> io::Re
         return Ok(());
     };
     File::create(disk)?.set_len(mib << 20)?;
-    // No part of it is kept for root, who the nodes run as: full is full.
+    // `-m 0` reserves no blocks for root. Nodes run as root, and could otherwise still write to a full disk.
     finish(
         Command::new("mkfs.ext4")
             .env("PATH", SYSTEM_PATH)
@@ -317,12 +323,12 @@ pub(super) fn mount(machine: &Machine, top: &Path) -> io::Result<()> {
 }
 
 pub(super) fn wait_until(what: &str, fact: impl Fn() -> bool) -> io::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !fact() {
         if Instant::now() >= deadline {
             return Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("waited {PATIENCE:?} for {what}"),
+                format!("timed out after {TIMEOUT:?} waiting for {what}"),
             ));
         }
         sleep(POLL_PAUSE);
@@ -330,15 +336,15 @@ pub(super) fn wait_until(what: &str, fact: impl Fn() -> bool) -> io::Result<()> 
     Ok(())
 }
 
-/// What a process needs in its environment so that its wall clock follows a file.
+/// The environment variables that make a process read its wall clock offset from the file `clock`.
 ///
 /// # Errors
-/// Where the library for it is not installed.
+/// If libfaketime is not installed.
 pub(crate) fn clock_environment(clock: &Path) -> io::Result<Vec<(String, String)>> {
     let library = faketime().ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::NotFound,
-            "libfaketime is not installed (Debian: faketime)",
+            "libfaketime is not installed; install the Debian package faketime",
         )
     })?;
     let clock = clock.to_string_lossy().into_owned();
@@ -354,7 +360,7 @@ pub(crate) fn clock_environment(clock: &Path) -> io::Result<Vec<(String, String)
         .to_vec())
 }
 
-/// Where the library is that shifts a process's wall clock, if it is installed.
+/// The path of libfaketime, if it is installed.
 #[must_use]
 pub fn faketime() -> Option<&'static str> {
     FAKETIME.into_iter().find(|path| Path::new(path).exists())
@@ -364,7 +370,7 @@ impl Cluster {
     /// The machine of a member.
     ///
     /// # Errors
-    /// [`ClusterError::NoMachines`] where members share this host's loopback.
+    /// [`ClusterError::NoMachines`] if the cluster runs on the loopback interface.
     pub fn machine(&self, name: &str) -> Result<&Machine, ClusterError> {
         let machines = &self.state.machines;
         machines
@@ -375,13 +381,14 @@ impl Cluster {
             })
     }
 
-    /// All machines of members and clients; none where members share this host's loopback.
+    /// The machines of all members and of the clients. Empty if the cluster runs on the loopback interface.
     #[must_use]
     pub fn machines(&self) -> &[Machine] {
         &self.state.machines
     }
 
-    /// Moves the calling thread, and threads that it starts later, to where the cluster's addresses are known. Call it before there are any.
+    /// Moves the calling thread into the clients' network namespace, from which the members are reachable. Only threads spawned
+    /// afterwards inherit the namespace, so call this first.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -396,18 +403,18 @@ impl Cluster {
                 Some(LinkNameSpaceType::Network),
             )?)
         };
-        enter().map_err(while_("go to the machine of the clients; `quorate-chaos clean` removes what is left of a broken cluster"))
+        enter().map_err(failed_to("enter the cluster's network (if the cluster is broken, remove it with `quorate-chaos clean`)"))
     }
 
-    /// Ends the holders; what still runs on their machines keeps these until it ends.
+    /// Kills the holders. A machine's namespaces remain until the other processes in them have exited.
     pub(super) fn end_machines(&mut self) {
         for holder in super::process::mentioning(&self.directory) {
             let words = fs::read(format!("/proc/{}/cmdline", holder.pid)).unwrap_or_default();
             if words
                 .split(|byte| *byte == 0)
-                .any(|word| word == STILLNESS.as_bytes())
+                .any(|word| word == HOLDER_FIFO.as_bytes())
             {
-                // It may have ended since we looked, and that is as good.
+                // The process may already have exited.
                 let _ = holder.signal(rustix::process::Signal::KILL);
             }
         }

@@ -1,4 +1,4 @@
-//! One process of a cluster: what it is called, how it is started, and the life it is in. Written to the state file.
+//! The members of a cluster (its nodes and agents) and their command lines. Members are saved in the cluster's state file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,11 +9,11 @@ use super::machine::Machine;
 use super::options::{ClusterOptions, REGION};
 use super::process::{Invocation, ProcessId};
 
-/// Fifty agents have room above the kernel's ephemeral ports.
+/// The start of the agents' dynamic port ranges. The ranges of fifty agents fit above the kernel's ephemeral ports.
 const DYNAMIC_PORTS_FIRST: usize = 61_000;
 const DYNAMIC_PORTS_EACH: usize = 90;
 
-/// What a member is to the cluster.
+/// Whether a member is a node or an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -26,61 +26,60 @@ pub enum Role {
 /// The three addresses of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// Where it takes ECS calls.
+    /// The address of the ECS API.
     pub api: String,
-    /// Where other nodes and agents talk to it.
+    /// The address that other nodes and agents connect to.
     pub peer: String,
-    /// Where it says how it is.
+    /// The address of the health endpoints.
     pub health: String,
 }
 
-/// The key pair of a cluster.
+/// The access key with which clients sign requests to a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KeyPair {
-    /// The public half.
+    /// The access key id.
     pub id: String,
-    /// The secret half. It protects nothing: the cluster lives on loopback for the time of a test.
+    /// The secret access key. It needs no protection, because the cluster is local and exists only for a test.
     pub secret: String,
 }
 
-/// What every member of one cluster shares.
+/// The account and access key that all members of a cluster share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identity {
-    /// The account, twelve digits, drawn anew for each cluster: every ARN of it, and so every container label, is told
-    /// apart from those of any other cluster on the machine.
+    /// A random twelve-digit account id. It distinguishes this cluster's ARNs and container labels from those of other clusters on the host.
     pub account: String,
     /// The key pair that the nodes accept.
     pub key_pair: KeyPair,
 }
 
-/// One process of a cluster.
+/// A node or agent of a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Member {
     /// `n1`, `a1` and so on.
     pub name: String,
-    /// What it is.
+    /// Whether the member is a node or an agent.
     pub role: Role,
     /// A node's addresses; none for an agent.
     pub addresses: Option<Addresses>,
-    /// The life it is in, or was in last.
+    /// The member's current or most recent process.
     pub process: Option<ProcessId>,
     pub(super) invocation: Invocation,
 }
 
 impl Member {
-    /// The `quorate` binary that it runs.
+    /// The `quorate` binary that the member runs.
     #[must_use]
     pub fn binary(&self) -> &Path {
         &self.invocation.program
     }
 
-    /// Whether its process runs (a paused one does).
+    /// Whether the member's process exists. A paused process counts as alive.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.process.is_some_and(ProcessId::is_alive)
     }
 
-    /// One word for a person: running, paused or down.
+    /// The member's state: `running`, `paused` or `down`.
     #[must_use]
     pub fn condition(&self) -> &'static str {
         match self.process {
@@ -90,27 +89,27 @@ impl Member {
         }
     }
 
-    /// Its data directory.
+    /// The member's data directory inside the cluster's `directory`.
     #[must_use]
     pub fn data_dir(&self, directory: &Path) -> std::path::PathBuf {
         directory.join(&self.name)
     }
 
-    /// What it has written to its output, from every life.
+    /// The path of the member's log file, which is kept across restarts.
     #[must_use]
     pub fn log(&self) -> &Path {
         &self.invocation.log
     }
 }
 
-/// The names of the members that are to be, nodes first.
+/// The member names for a new cluster, nodes first.
 pub(super) fn names(options: &ClusterOptions) -> Vec<String> {
     let nodes = (1..=options.nodes).map(|id| format!("n{id}"));
     let agents = (1..=options.agents).map(|id| format!("a{id}"));
     nodes.chain(agents).collect()
 }
 
-/// Where nodes listen on this host: at free ports, three for each.
+/// Node addresses on the loopback interface. Each node takes three of `ports`.
 pub(super) fn on_loopback(ports: &[u16]) -> Vec<Addresses> {
     let nodes = ports.chunks_exact(3);
     let at = |ports: &[u16]| Addresses {
@@ -121,7 +120,7 @@ pub(super) fn on_loopback(ports: &[u16]) -> Vec<Addresses> {
     nodes.map(at).collect()
 }
 
-/// Where nodes listen on machines of their own: at the product's own ports.
+/// Node addresses on separate machines, with Quorate's default ports.
 pub(super) fn on_machines(machines: &[Machine], nodes: usize) -> Vec<Addresses> {
     let at = |machine: &Machine| Addresses {
         api: format!("{}:6570", machine.address),
@@ -131,8 +130,8 @@ pub(super) fn on_machines(machines: &[Machine], nodes: usize) -> Vec<Addresses> 
     machines.iter().take(nodes).map(at).collect()
 }
 
-/// The members of a cluster that is to be, with the addresses of its nodes.
-pub(super) fn draw_up(
+/// Builds the members of a new cluster with their command lines. Starts no processes.
+pub(super) fn build_members(
     options: &ClusterOptions,
     identity: &Identity,
     addresses: &[Addresses],
@@ -194,7 +193,7 @@ pub(super) fn draw_up(
             let zone = format!("ecs.availability-zone={}", machine.zone);
             arguments.extend(["--attribute".to_owned(), zone]);
         }
-        // These agents share the engine's network namespace, which is not the cluster's to change. A flag overrides the variable.
+        // These agents share Docker's network namespace, which a test cluster must not modify. A flag can override this variable.
         let variables = (options.runtime == super::Runtime::Docker)
             .then(|| ("QUORATE_AGENT_TASK_NETWORK".to_owned(), "off".to_owned()));
         member(
@@ -237,7 +236,7 @@ fn member(
     }
 }
 
-/// The agent's own range of host ports, above the kernel's ephemeral ones: agents on one machine must not share any.
+/// An agent's range of dynamic host ports. The ranges of agents on the same host must not overlap.
 fn dynamic_ports(agent: usize) -> String {
     let first = DYNAMIC_PORTS_FIRST + (agent - 1) * DYNAMIC_PORTS_EACH;
     format!("{first}-{}", first + DYNAMIC_PORTS_EACH - 1)

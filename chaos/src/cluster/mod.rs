@@ -1,8 +1,8 @@
-//! A local cluster of real `quorate` processes on loopback ports, under one directory.
+//! A local cluster of real `quorate` processes, whose files are all in one directory.
 //!
-//! [`Cluster::launch`] starts one; the state file in its directory lets any later process [`Cluster::open`] it. Members
-//! are killed, paused, resumed, stopped and started by name. Nothing here waits for the cluster to react, except
-//! [`Cluster::serving`]: what a fault should lead to is for the caller to say.
+//! [`Cluster::launch`] starts a cluster and writes a state file, with which another process can [`Cluster::open`] it. Members
+//! (nodes and agents) are killed, paused, resumed, stopped and started by name. These methods do not wait for the rest of the
+//! cluster to react, because only the caller knows what to expect. Use [`Cluster::serving`] to wait until the cluster is ready.
 
 mod directory;
 mod error;
@@ -30,7 +30,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 pub use error::ClusterError;
-pub(crate) use error::while_;
+pub(crate) use error::failed_to;
 pub use health::{Health, ask};
 pub use leftovers::end_leftovers;
 pub(crate) use leftovers::end_mentioning;
@@ -39,22 +39,22 @@ pub(crate) use machine::{clock_environment, finish, zone};
 pub use member::{Addresses, Identity, KeyPair, Member, Role};
 pub use options::{ClusterOptions, Lifetime, Machines, REGION, Runtime};
 pub use process::ProcessId;
-pub use serving::Standing;
+pub use serving::AppliedState;
 pub(crate) use serving::instances;
 
-/// The file in a cluster's directory that says what it is.
+/// The file in a cluster's directory that describes its members and machines.
 const STATE_FILE: &str = "cluster.json";
 
-/// The secret that all its nodes share.
+/// The file with the secret key that all nodes share.
 const KEY_FILE: &str = "secret.key";
 
-/// How often a condition is looked at again.
+/// The pause between polls of a condition.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
-/// A node closes its listeners, lets calls end and syncs its disk when it is asked to stop.
+/// How long a member may take to exit. A node first closes its listeners, finishes its requests and fsyncs its data.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
-/// What the state file holds.
+/// The contents of the state file.
 #[derive(Debug, Serialize, Deserialize)]
 struct State {
     identity: Identity,
@@ -71,25 +71,25 @@ pub struct Cluster {
     directory: PathBuf,
     state: State,
     lifetime: Lifetime,
-    /// The processes that are children of ours and must be waited for, by the member's name.
+    /// The member processes that this handle spawned and must reap, by member name.
     children: BTreeMap<String, Child>,
-    /// What keeps its machines, as far as these are children of ours.
+    /// The namespace holder processes that this handle spawned.
     holders: Vec<Child>,
 }
 
 impl Cluster {
-    /// Makes a cluster and starts all its processes. It does not wait until they serve.
+    /// Creates a cluster and starts all its members. Does not wait for them to become ready.
     ///
     /// # Errors
-    /// See [`ClusterError`]. What had been started is ended, and what had been made is removed.
+    /// See [`ClusterError`]. On failure, the processes and files created so far are cleaned up.
     pub fn launch(options: &ClusterOptions) -> Result<Self, ClusterError> {
         fs::create_dir_all(&options.directory)
-            .map_err(while_(format!("make {}", options.directory.display())))?;
+            .map_err(failed_to(format!("create {}", options.directory.display())))?;
         let directory =
-            fs::canonicalize(&options.directory).map_err(while_("resolve the directory"))?;
+            fs::canonicalize(&options.directory).map_err(failed_to("resolve the directory"))?;
         directory::must_be_empty(&directory)?;
         directory::write_key_file(&directory.join(KEY_FILE))
-            .map_err(while_("write the key file"))?;
+            .map_err(failed_to("write the key file"))?;
         let options = ClusterOptions {
             directory: directory.clone(),
             ..options.clone()
@@ -109,8 +109,8 @@ impl Cluster {
         match cluster.begin(&options) {
             Ok(()) => Ok(cluster),
             Err(error) => {
-                // The first error says more than one about the cleaning up. The directory was empty, so all that is in it is ours; while
-                // something still runs there, its files are what it can be found by.
+                // Report the original error, not a cleanup error. The directory was empty before, so it is safe to delete. Keep
+                // it if any process survived, because a later cleanup needs its files to find that process.
                 if cluster.down().is_ok() {
                     let _ = fs::remove_dir_all(&cluster.directory);
                 }
@@ -125,22 +125,22 @@ impl Cluster {
         let addresses = if options.machines.is_some() {
             member::on_machines(&self.state.machines, options.nodes)
         } else {
-            let ports = ports::free(options.nodes * 3).map_err(while_("find free ports"))?;
+            let ports = ports::free(options.nodes * 3).map_err(failed_to("find free ports"))?;
             member::on_loopback(&ports)
         };
         let State {
             identity, machines, ..
         } = &self.state;
-        self.state.members = member::draw_up(options, identity, &addresses, machines);
+        self.state.members = member::build_members(options, identity, &addresses, machines);
         names.iter().try_for_each(|name| self.start(name))
     }
 
-    /// The cluster that another process started in this directory. It is not ended when this handle is dropped.
+    /// Opens an existing cluster. Dropping this handle leaves the cluster running.
     ///
     /// # Errors
-    /// [`ClusterError::Missing`], or what reading its state file failed with.
+    /// [`ClusterError::Missing`] if there is no state file, or [`ClusterError::System`] if it cannot be read.
     pub fn open(directory: &Path) -> Result<Self, ClusterError> {
-        // What runs for the cluster is found by this name, whatever the caller calls it.
+        // The cluster's processes are identified by the canonical path of its directory.
         let real = fs::canonicalize(directory);
         let read = real.and_then(|real| Ok((fs::read(real.join(STATE_FILE))?, real)));
         let (text, directory) = match read {
@@ -149,11 +149,11 @@ impl Cluster {
                     directory: directory.to_owned(),
                 });
             }
-            result => result.map_err(while_("read the state file"))?,
+            result => result.map_err(failed_to("read the state file"))?,
         };
         let state = serde_json::from_slice(&text)
             .map_err(io::Error::from)
-            .map_err(while_("parse the state file"))?;
+            .map_err(failed_to("parse the state file"))?;
         Ok(Self {
             directory,
             state,
@@ -163,31 +163,31 @@ impl Cluster {
         })
     }
 
-    /// Where its files are.
+    /// The canonical path of the cluster's directory.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Its account and key pair.
+    /// The cluster's account and access key.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.state.identity
     }
 
-    /// What runs its agents' containers.
+    /// The agents' container runtime.
     #[must_use]
     pub fn runtime(&self) -> Runtime {
         self.state.runtime
     }
 
-    /// Its members: nodes first, then agents.
+    /// All members: nodes first, then agents.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.state.members
     }
 
-    /// The names of its members, in their order.
+    /// The names of all members: nodes first, then agents.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.state
@@ -197,7 +197,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The member of this name.
+    /// Looks up a member by name.
     ///
     /// # Errors
     /// [`ClusterError::Unknown`].
@@ -214,7 +214,7 @@ impl Cluster {
             .ok_or_else(unknown)
     }
 
-    /// The nodes whose processes run.
+    /// The nodes that are running or paused, with their addresses.
     pub fn living_nodes(&self) -> impl Iterator<Item = (&Member, &Addresses)> {
         self.state
             .members
@@ -223,7 +223,7 @@ impl Cluster {
             .filter_map(|member| Some((member, member.addresses.as_ref()?)))
     }
 
-    /// The processes of tasks that run now, of every agent that runs tasks as processes.
+    /// The running task processes of all agents that use the process runtime.
     #[must_use]
     pub fn task_processes(&self) -> Vec<ProcessId> {
         let mut processes = process::working_under(&self.directory);
@@ -231,7 +231,7 @@ impl Cluster {
         processes
     }
 
-    /// The processes of tasks of one such agent.
+    /// The running task processes of one agent that uses the process runtime.
     ///
     /// # Errors
     /// [`ClusterError::Unknown`].
@@ -255,16 +255,16 @@ impl Cluster {
             prefix.extend(machine.prefix());
             if let Some(clock) = &machine.clock {
                 let environment =
-                    clock_environment(clock).map_err(while_(format!("give {name} a clock")))?;
+                    clock_environment(clock).map_err(failed_to(format!("give {name} a clock")))?;
                 invocation.environment.extend(environment);
             }
         }
         let child = invocation
             .spawn(self.lifetime, &prefix)
-            .map_err(while_(format!("start {name}")))?;
+            .map_err(failed_to(format!("start {name}")))?;
         let process = ProcessId::of(child.id());
         if let Some(mut former) = self.children.insert(name.to_owned(), child) {
-            // It was down already, so that this takes no time.
+            // The previous process has already exited, so this does not block.
             let _ = former.wait();
         }
         if let Some(member) = self
@@ -278,7 +278,7 @@ impl Cluster {
         self.save()
     }
 
-    /// Has a member run another binary from its next start on.
+    /// Changes a member's binary. The change takes effect at the member's next start.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -291,7 +291,7 @@ impl Cluster {
         self.save()
     }
 
-    /// Ends a member at once, as a power failure would end its process (SIGKILL). When it returns the process is gone.
+    /// Kills a member with SIGKILL and waits until its process has exited.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -300,14 +300,13 @@ impl Cluster {
             self.in_condition(name, "running", "killed")?;
         }
         self.signal(name, Signal::KILL)?;
-        self.gone(name, STOP_LIMIT)
+        self.wait_for_exit(name, STOP_LIMIT)
     }
 
-    /// Ends an agent together with all that it runs as processes, as a power failure of its machine would (SIGKILL). Containers are the
-    /// engine's, and stay.
+    /// Kills an agent and all its task processes with SIGKILL, as a power failure would. Docker containers keep running.
     ///
     /// # Errors
-    /// See [`ClusterError`]; [`ClusterError::LeftBehind`] where something cannot be ended.
+    /// [`ClusterError::LeftBehind`] if a process survives. See [`ClusterError`] for other errors.
     pub fn kill_machine(&mut self, agent: &str) -> Result<(), ClusterError> {
         self.kill(agent)?;
         let folder = self.member(agent)?.data_dir(&self.directory);
@@ -319,17 +318,17 @@ impl Cluster {
         }
     }
 
-    /// Asks a member to stop (SIGTERM) and waits until it has.
+    /// Stops a member gracefully with SIGTERM and waits until it has exited.
     ///
     /// # Errors
-    /// See [`ClusterError`]; [`ClusterError::NotServing`] where it does not stop in time.
+    /// [`ClusterError::NotServing`] if the member does not exit in time. See [`ClusterError`] for other errors.
     pub fn stop(&mut self, name: &str) -> Result<(), ClusterError> {
         self.in_condition(name, "running", "stopped")?;
         self.signal(name, Signal::TERM)?;
-        self.gone(name, STOP_LIMIT)
+        self.wait_for_exit(name, STOP_LIMIT)
     }
 
-    /// Freezes a member: its sockets stay open, and it does nothing (SIGSTOP).
+    /// Pauses a member with SIGSTOP. Its sockets stay open.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -338,7 +337,7 @@ impl Cluster {
         self.signal(name, Signal::STOP)
     }
 
-    /// Lets a paused member go on.
+    /// Resumes a paused member with SIGCONT.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -347,7 +346,7 @@ impl Cluster {
         self.signal(name, Signal::CONT)
     }
 
-    /// Kills a member if it lives, and starts it again.
+    /// Kills a member if it is alive, and starts it again.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -358,7 +357,7 @@ impl Cluster {
         self.start(name)
     }
 
-    /// Waits for a member that was started through this handle, and gives its exit code; none where a signal ended it.
+    /// Waits for a member that was started through this handle to exit. Returns its exit code, or `None` if a signal killed it.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -372,17 +371,17 @@ impl Cluster {
         let child = self.children.get_mut(name).ok_or_else(not_ours);
         let status = child
             .and_then(Child::wait)
-            .map_err(while_(format!("wait for {name}")))?;
+            .map_err(failed_to(format!("wait for {name}")))?;
         Ok(status.code())
     }
 
-    /// Ends everything: members, the tasks their agents ran, the state file. Data and logs stay where they are.
+    /// Kills all members and their tasks, and removes the state file. Data and logs are kept.
     ///
     /// # Errors
-    /// [`ClusterError::LeftBehind`] names what could not be ended.
+    /// [`ClusterError::LeftBehind`] lists the processes and containers that survived.
     pub fn down(&mut self) -> Result<(), ClusterError> {
         let mut left = Vec::new();
-        // Agents first, so that none starts a task again.
+        // Kill the agents first, so that they cannot start new tasks.
         for name in self.names().into_iter().rev() {
             if self.member(&name)?.is_alive() && self.kill(&name).is_err() {
                 left.push(name);
@@ -403,13 +402,13 @@ impl Cluster {
         }
         match fs::remove_file(self.directory.join(STATE_FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(while_("remove the state file")(error))
+                Err(failed_to("remove the state file")(error))
             }
             _ => Ok(()),
         }
     }
 
-    /// A client that calls these members (nodes) in turn, and only them.
+    /// Creates an API client whose endpoints are the named nodes.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -441,7 +440,7 @@ impl Cluster {
         Ok(Client::new(config)?)
     }
 
-    /// The variables that point AWS tools at the cluster, at a node that runs.
+    /// The environment variables that point AWS tools at a live node of the cluster.
     #[must_use]
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         let keys = &self.state.identity.key_pair;
@@ -484,16 +483,16 @@ impl Cluster {
         let process = self.member(name)?.process.ok_or_else(nobody);
         process
             .and_then(|process| process.signal(signal))
-            .map_err(while_(format!("signal {name}")))
+            .map_err(failed_to(format!("signal {name}")))
     }
 
-    /// Waits until a member's process is gone, and takes its exit status if it was our child.
-    fn gone(&mut self, name: &str, limit: Duration) -> Result<(), ClusterError> {
+    /// Waits until a member's process has exited, and reaps it if this handle spawned it.
+    fn wait_for_exit(&mut self, name: &str, limit: Duration) -> Result<(), ClusterError> {
         let deadline = std::time::Instant::now() + limit;
         while self.member(name)?.is_alive() {
             if std::time::Instant::now() >= deadline {
                 return Err(ClusterError::NotServing {
-                    what: format!("after {limit:?} {name} has not ended"),
+                    what: format!("{name} did not exit within {limit:?}"),
                 });
             }
             std::thread::sleep(POLL_PAUSE);
@@ -502,12 +501,12 @@ impl Cluster {
             Some(mut child) => child
                 .wait()
                 .map(drop)
-                .map_err(while_(format!("wait for {name}"))),
+                .map_err(failed_to(format!("wait for {name}"))),
             None => Ok(()),
         }
     }
 
-    /// Writes the state file whole or not at all.
+    /// Replaces the state file atomically.
     fn save(&self) -> Result<(), ClusterError> {
         let text = serde_json::to_vec_pretty(&self.state)
             .expect("the state holds strings and numbers only");
@@ -515,35 +514,35 @@ impl Cluster {
         let draft = path.with_extension("draft");
         fs::write(&draft, text)
             .and_then(|()| fs::rename(&draft, &path))
-            .map_err(while_("write the state file"))
+            .map_err(failed_to("write the state file"))
     }
 }
 
-/// A cluster that was launched to live with its parent ends with its handle.
+/// Shuts the cluster down if its lifetime is [`Lifetime::WithParent`].
 impl Drop for Cluster {
     fn drop(&mut self) {
         if self.lifetime == Lifetime::WithParent
             && let Err(error) = self.down()
         {
-            tracing::error!(%error, "the cluster was not ended");
+            tracing::error!(%error, "cannot shut down the test cluster");
         }
         let mut children: Vec<Child> = std::mem::take(&mut self.children).into_values().collect();
         children.append(&mut self.holders);
         if children.is_empty() {
             return;
         }
-        // Others may end them later, and the kernel remembers a process until its parent has heard of its end: in a night of runs, thousands. Who
-        // hears of it ends with the last of them, or with this process.
-        let hear = move || {
+        // Another handle may kill these children later. Unless they are reaped, a long soak accumulates thousands of zombies. The
+        // reaper thread exits after the last child, or with this process.
+        let reap = move || {
             for mut child in children {
                 let _ = child.wait();
             }
         };
-        let _ = std::thread::Builder::new().spawn(hear);
+        let _ = std::thread::Builder::new().spawn(reap);
     }
 }
 
-/// An account and a key pair that no other cluster on this machine has.
+/// Generates a random account and access key for a new cluster.
 fn identity() -> Identity {
     let random = || RandomState::new().hash_one(std::process::id());
     let account = format!("{:012}", random() % 1_000_000_000_000);
@@ -553,3 +552,7 @@ fn identity() -> Identity {
     };
     Identity { account, key_pair }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::AppliedState as Standing;

@@ -1,14 +1,14 @@
-//! What a cluster is to be: how many processes of which kind, where they keep their files, how long they live.
+//! The options for launching a local cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The region of every cluster that is started here.
+/// The AWS region of every test cluster.
 pub const REGION: &str = "us-east-1";
 
-/// What runs the containers of an agent.
+/// An agent's container runtime.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Runtime {
@@ -30,22 +30,22 @@ impl Runtime {
     }
 }
 
-/// Who ends the processes of a cluster.
+/// How long a cluster's processes keep running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
-    /// They die with the thread that started them, however it ends, and with the [`Cluster`](super::Cluster).
+    /// The processes are killed when the thread that started them exits or the [`Cluster`](super::Cluster) is dropped.
     WithParent,
-    /// They stay until [`Cluster::down`](super::Cluster::down), perhaps by another process.
+    /// The processes run until any process calls [`Cluster::down`](super::Cluster::down).
     Detached,
 }
 
-/// Machines of their own, for all members.
+/// Options for running each member on a separate simulated machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Machines {
-    /// Into how many zones they are divided, from 1.
+    /// The number of availability zones, at least 1.
     pub zones: usize,
-    /// The size of each node's own disk; none where its data lies on this host's.
+    /// The size of each node's own disk. With `None`, nodes keep their data on the host's file system.
     pub disk_mib: Option<u64>,
     /// Whether each node has a wall clock of its own.
     pub clocks: bool,
@@ -61,33 +61,34 @@ impl Default for Machines {
     }
 }
 
-/// What a cluster is to be.
+/// The configuration of a new cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     /// The `quorate` binary.
     pub binary: PathBuf,
-    /// Where data, logs and the state file go. It is made if it is missing and must hold nothing yet: it goes with the cluster.
+    /// The directory for data, logs and the state file. It is created if missing. It must be empty, because it is deleted along
+    /// with the cluster.
     pub directory: PathBuf,
-    /// Nodes of the control plane, `n1` and so on.
+    /// The number of control plane nodes, which are named `n1`, `n2` and so on.
     pub nodes: usize,
-    /// Agents, `a1` and so on.
+    /// The number of agents, which are named `a1`, `a2` and so on.
     pub agents: usize,
-    /// What runs the agents' containers.
+    /// The agents' container runtime.
     pub runtime: Runtime,
-    /// How long an instance may be silent before its tasks are given up.
+    /// How long an instance may be out of contact before its tasks are considered lost.
     pub lost_after: Duration,
-    /// Further arguments of every `quorate server`.
+    /// Extra arguments for every `quorate server`.
     pub node_arguments: Vec<String>,
-    /// Further arguments of every `quorate agent`.
+    /// Extra arguments for every `quorate agent`.
     pub agent_arguments: Vec<String>,
-    /// Who ends the processes.
+    /// How long the processes keep running.
     pub lifetime: Lifetime,
-    /// A machine for each member, which takes root; none where all share this host's loopback.
+    /// Runs each member on a separate machine, which needs root. With `None`, all members use the host's loopback interface.
     pub machines: Option<Machines>,
 }
 
 impl ClusterOptions {
-    /// Three nodes and two agents that run processes, with the product's own timing.
+    /// The default options: three nodes, two agents with the process runtime, and Quorate's default timing.
     #[must_use]
     pub fn new(binary: PathBuf, directory: PathBuf) -> Self {
         Self {

@@ -1,28 +1,28 @@
-//! Free ports on the loopback interface.
+//! Finds free ports on the loopback interface.
 //!
-//! A port of the kernel's choosing (port 0) lies where outgoing connections get theirs, and may be taken by one of them
-//! between our look and the process that is meant to have it. So ports are drawn from below that range.
+//! Binding port 0 would give an ephemeral port, which an outgoing connection could take before the member binds it. Ports are
+//! therefore chosen from below the ephemeral range.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 
-/// Below Linux's default range of ephemeral ports, above the ports of well-known neighbours.
+/// The range lies above the ports of common services and below Linux's default ephemeral ports.
 const FIRST: u16 = 20_000;
 const LAST: u16 = 31_999;
 
-/// `count` different ports that nothing listens on now.
+/// Returns `count` distinct ports that are currently free.
 pub(super) fn free(count: usize) -> io::Result<Vec<u16>> {
     let span = u64::from(LAST - FIRST) + 1;
-    // Each RandomState is seeded anew, which is all the randomness that is wanted here.
+    // Each `RandomState` has a new seed, which is random enough for this purpose.
     let start = RandomState::new().hash_one(count) % span;
     let mut ports = BTreeSet::new();
     for step in 0..span {
         if ports.len() == count {
             break;
         }
-        let port = FIRST + u16::try_from((start + step) % span).expect("the span is one of u16");
+        let port = FIRST + u16::try_from((start + step) % span).expect("the span fits in a u16");
         if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
             ports.insert(port);
         }
@@ -30,7 +30,7 @@ pub(super) fn free(count: usize) -> io::Result<Vec<u16>> {
     if ports.len() < count {
         return Err(io::Error::new(
             io::ErrorKind::AddrInUse,
-            format!("no {count} free ports in {FIRST}..={LAST}"),
+            format!("fewer than {count} ports are free between {FIRST} and {LAST}"),
         ));
     }
     Ok(ports.into_iter().collect())

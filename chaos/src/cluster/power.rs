@@ -1,13 +1,13 @@
-//! Machines that lose their power, and with it all that their disks had not written yet.
+//! Simulates a power cut, in which a node loses all writes that have not reached its disk.
 
 use std::io;
 use std::path::Path;
 
-use super::error::while_;
+use super::error::failed_to;
 use super::machine::{finish, mount, wait_until};
 use super::{Cluster, ClusterError};
 
-/// `EXT4_IOC_SHUTDOWN` without writing the journal.
+/// A Perl script that calls the `EXT4_IOC_SHUTDOWN` ioctl without flushing the journal.
 const CUT_POWER: &str = r#"
     my $how = pack("L", 2);
     open(my $top, "<", $ARGV[0]) or die "$!\n";
@@ -15,19 +15,19 @@ const CUT_POWER: &str = r#"
 "#;
 
 impl Cluster {
-    /// Lets a node's machine go without power: what was not on its disk by now never gets there, and its process is gone.
+    /// Cuts a node's power: discards its unflushed writes, kills its process and unmounts its disk.
     ///
     /// # Errors
     /// See [`ClusterError`].
     pub fn cut_power(&mut self, name: &str) -> Result<(), ClusterError> {
-        let doing = || while_(format!("cut the power of {name}"));
+        let doing = || failed_to(format!("cut the power of {name}"));
         let top = self.member(name)?.data_dir(&self.directory);
         let machine = self.machine(name)?.clone();
         if machine.disk.is_none() {
-            let what = "it has no disk of its own, and the one of this host is not to be shut down";
+            let what = "the node uses the host's disk, which must not be shut down; start the cluster with --disks";
             return Err(doing()(io::Error::new(io::ErrorKind::Unsupported, what)));
         }
-        // This fails where the disk is not mounted, as after another power cut: then the directory is one of this host's file system.
+        // This fails if the disk is not mounted, as after an earlier power cut. The ioctl would then shut down the host's file system.
         let device = finish(
             machine
                 .command("findmnt")
@@ -44,21 +44,21 @@ impl Cluster {
             finish(machine.command("umount").arg(&top)).is_ok()
         })
         .map_err(doing())?;
-        wait_until("the kernel to forget the disk", || !known.exists()).map_err(doing())
+        wait_until("the kernel to release the disk", || !known.exists()).map_err(doing())
     }
 
-    /// Gives a node's machine power again: its disk is there, and its process runs.
+    /// Restores a node's power: mounts its disk and starts its process, if necessary.
     ///
     /// # Errors
     /// See [`ClusterError`].
     pub fn restore_power(&mut self, name: &str) -> Result<(), ClusterError> {
         let top = self.member(name)?.data_dir(&self.directory);
         let machine = self.machine(name)?;
-        // Without a disk of its own it never lost its power.
+        // `cut_power` rejects a node without its own disk, so such a node has nothing to mount.
         if machine.disk.is_some()
             && finish(machine.command("mountpoint").arg("-q").arg(&top)).is_err()
         {
-            mount(machine, &top).map_err(while_(format!("mount the disk of {name}")))?;
+            mount(machine, &top).map_err(failed_to(format!("mount the disk of {name}")))?;
         }
         if self.member(name)?.is_alive() {
             return Ok(());

@@ -1,5 +1,5 @@
-//! One process as the kernel sees it: started, signalled, alive or not. It is known by its number and its start time
-//! together, so that a later process with the same number is never taken for it.
+//! Starts, signals and finds operating system processes. A process is identified by its PID and its start time, so a reused PID
+//! is never mistaken for it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,20 +14,20 @@ use serde::{Deserialize, Serialize};
 
 use super::options::Lifetime;
 
-/// What a child is given of our own environment: enough to find programs and the Docker engine, nothing that configures
-/// the product behind a test's back.
+/// The environment variables that members inherit. They suffice to find programs and Docker. Other variables could change
+/// Quorate's configuration without the test knowing.
 const INHERITED: [&str; 4] = ["PATH", "HOME", "DOCKER_HOST", "RUST_BACKTRACE"];
 
-/// A process that cannot be mistaken for a later one.
+/// Identifies a process, even if its PID is reused later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ProcessId {
-    /// The process number.
+    /// The PID.
     pub pid: i32,
-    /// When it started, in the kernel's ticks since boot.
+    /// The start time, in clock ticks since boot.
     pub started: u64,
 }
 
-/// What to start.
+/// A member's command line, environment and log file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Invocation {
     pub(super) program: PathBuf,
@@ -37,13 +37,13 @@ pub(super) struct Invocation {
 }
 
 impl Invocation {
-    /// Starts it, with both output streams at the end of its log. `prefix` is what takes it to its machine.
+    /// Starts the process, appending stdout and stderr to its log. `prefix` is the command that enters the member's machine.
     pub(super) fn spawn(&self, lifetime: Lifetime, prefix: &[String]) -> io::Result<Child> {
         let log = File::options().create(true).append(true).open(&self.log)?;
         let guard: &[&str] = match lifetime {
-            // Asks the kernel for a signal at our death and becomes the program; a safe crate cannot ask itself.
+            // `setpriv` sets the parent-death signal and then executes the program. Doing this directly would need unsafe code.
             Lifetime::WithParent => &["setpriv", "--pdeathsig", "KILL", "--"],
-            // In a session of its own the terminal's Ctrl-C does not reach it, nor the SIGHUP that a paused process gets when its parent ends.
+            // A new session shields the process from Ctrl-C, and from the SIGHUP that a paused process gets when its parent exits.
             Lifetime::Detached => &["setsid", "--"],
         };
         let before = guard.iter().map(OsStr::new);
@@ -70,7 +70,7 @@ impl Invocation {
 }
 
 impl ProcessId {
-    /// The process that has this number now.
+    /// The process that currently has this PID.
     #[must_use]
     pub fn of(pid: u32) -> Option<Self> {
         let pid = i32::try_from(pid).ok()?;
@@ -78,14 +78,14 @@ impl ProcessId {
         Some(Self { pid, started })
     }
 
-    /// Whether it still runs. A process that has ended but was not waited for does not.
+    /// Whether the process still exists. A zombie does not count as alive.
     #[must_use]
     pub fn is_alive(self) -> bool {
         stat(self.pid)
             .is_some_and(|(state, started)| started == self.started && !matches!(state, 'Z' | 'X'))
     }
 
-    /// Whether it is stopped by a signal.
+    /// Whether the process is stopped by a signal.
     #[must_use]
     pub fn is_paused(self) -> bool {
         stat(self.pid).is_some_and(|(state, started)| started == self.started && state == 'T')
@@ -94,15 +94,16 @@ impl ProcessId {
     /// Sends a signal, if the process is alive.
     ///
     /// # Errors
-    /// `NotFound` where it is not alive; else what the kernel says.
+    /// `NotFound` if the process is not alive, or the error from `kill`.
     pub fn signal(self, signal: Signal) -> io::Result<()> {
         if !self.is_alive() {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "the process does not run",
+                "the process is not running",
             ));
         }
-        let pid = Pid::from_raw(self.pid).ok_or_else(|| io::Error::other("0 is no process"))?;
+        let pid =
+            Pid::from_raw(self.pid).ok_or_else(|| io::Error::other("0 is not a valid PID"))?;
         Ok(kill_process(pid, signal)?)
     }
 }
@@ -114,15 +115,16 @@ pub(super) fn working_under(folder: &Path) -> Vec<ProcessId> {
 
 /// Every process that has a path under `folder` among its arguments.
 pub(super) fn mentioning(folder: &Path) -> Vec<ProcessId> {
-    let is_told = |argument: &[u8]| Path::new(OsStr::from_bytes(argument)).starts_with(folder);
+    let is_under_folder =
+        |argument: &[u8]| Path::new(OsStr::from_bytes(argument)).starts_with(folder);
     living(|pid| {
         fs::read(format!("/proc/{pid}/cmdline"))
-            .is_ok_and(|line| line.split(|byte| *byte == 0).any(is_told))
+            .is_ok_and(|line| line.split(|byte| *byte == 0).any(is_under_folder))
     })
 }
 
-/// This process and those that wait for it, such as a shell or sudo, which have seen the same arguments.
-fn ourselves() -> Vec<u32> {
+/// The PIDs of this process and its ancestors. An ancestor such as a shell or sudo may also have the cluster's directory in its arguments.
+fn self_and_ancestors() -> Vec<u32> {
     let parent = |pid: &u32| {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
@@ -131,19 +133,19 @@ fn ourselves() -> Vec<u32> {
     std::iter::successors(Some(std::process::id()), parent).collect()
 }
 
-/// The living processes, other than this one and its callers, whose numbers are chosen.
+/// The live processes whose PID satisfies `choose`, excluding this process and its ancestors.
 fn living(choose: impl Fn(u32) -> bool) -> Vec<ProcessId> {
-    let ourselves = ourselves();
+    let self_and_ancestors = self_and_ancestors();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let chosen = numbers.filter(|pid| !ourselves.contains(pid) && choose(*pid));
+    let chosen = numbers.filter(|pid| !self_and_ancestors.contains(pid) && choose(*pid));
     chosen
         .filter_map(ProcessId::of)
         .filter(|process| process.is_alive())
         .collect()
 }
 
-/// State letter and start time of a process number.
+/// Reads a process's state letter and start time from `/proc`.
 fn stat(pid: i32) -> Option<(char, u64)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The second field is the program's name in parentheses and may itself hold spaces and parentheses.
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn another_life_of_a_number_is_another_process() {
+    fn a_reused_pid_is_a_different_process() {
         let own = ProcessId::of(std::process::id()).unwrap();
         assert!(own.is_alive());
         let earlier = ProcessId {
@@ -205,7 +207,7 @@ mod tests {
         let path = folder.path().to_owned();
         let starter = std::thread::spawn(move || {
             let child = sleeper(Lifetime::WithParent, &path);
-            // Only once setpriv has become the program is the signal asked for.
+            // The parent-death signal is only certain to be set once setpriv has executed the program.
             while fs::read_to_string(format!("/proc/{}/comm", child.id())).unwrap() != "sleep\n" {
                 std::thread::yield_now();
             }

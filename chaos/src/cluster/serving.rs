@@ -1,4 +1,4 @@
-//! Looking at a cluster from outside: whether it serves, who leads it, what a member last said.
+//! Inspects a running cluster: its readiness, its leader, the nodes' applied state, and the members' logs.
 
 use std::fs;
 use std::time::Duration;
@@ -11,26 +11,26 @@ use super::health::ask;
 use super::member::{Member, Role};
 use super::{Cluster, ClusterError, POLL_PAUSE};
 
-/// The end of a log that is shown when a member is not as it should be.
+/// The number of log lines shown when a member fails.
 const LOG_TAIL_LINES: usize = 15;
 
-/// The time a question about the cluster is given; it is asked again, or of another node.
-const QUESTION_LIMIT: Duration = Duration::from_secs(5);
+/// The timeout of one status query. Callers retry, or query another node.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node has applied. Equal indexes have equal digests, or the cluster is broken.
+/// A node's applied index and state digest. In a correct cluster, equal indexes have equal digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
-    /// The index of the last entry that its state holds.
+pub struct AppliedState {
+    /// The index of the last applied log entry.
     pub applied: u64,
-    /// The digest of that state.
+    /// The digest of the state at that index.
     pub digest: String,
 }
 
 impl Cluster {
-    /// Waits until every living node is ready and every living agent is connected.
+    /// Waits until every live node is ready and every live agent is connected.
     ///
     /// # Errors
-    /// [`ClusterError::NotServing`] says what is missing, and at once if a process has ended.
+    /// [`ClusterError::NotServing`] after `limit`, or immediately if a member exits.
     pub async fn serving(&mut self, limit: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + limit;
         let expected = self
@@ -43,13 +43,16 @@ impl Cluster {
                 .iter()
                 .find(|name| !self.member(name).is_ok_and(Member::is_alive))
             {
-                let what = format!("{dead} has ended:\n{}", self.log_tail(dead));
+                let what = format!(
+                    "{dead} has exited. Its log ends with:\n{}",
+                    self.log_tail(dead)
+                );
                 return Err(ClusterError::NotServing { what });
             }
-            match self.missing_to_serve().await {
+            match self.not_ready_reason().await {
                 None => return Ok(()),
                 Some(what) if Instant::now() >= deadline => {
-                    let what = format!("after {limit:?} {what}");
+                    let what = format!("after waiting {limit:?}, {what}");
                     return Err(ClusterError::NotServing { what });
                 }
                 Some(_) => sleep(POLL_PAUSE).await,
@@ -57,15 +60,15 @@ impl Cluster {
         }
     }
 
-    /// The name of the node that leads, by its own word. Of two that say so, as when one of them was paused and does not
-    /// yet know, the one of the newer term.
+    /// The name of the node that reports itself as the leader. If two nodes do, for example because a paused leader has not yet
+    /// learned of its successor, the higher term wins.
     pub async fn leader(&self) -> Option<String> {
-        // A paused one would not answer.
+        // Skip paused nodes, which would not respond.
         let nodes = self
             .living_nodes()
             .filter(|(node, _)| node.condition() == "running");
         for (member, _) in nodes {
-            let client = self.client(&[&member.name], QUESTION_LIMIT).ok()?;
+            let client = self.client(&[&member.name], QUERY_TIMEOUT).ok()?;
             let Ok(answer) = client.call_quorate("ListNodes", json!({})).await else {
                 continue;
             };
@@ -84,9 +87,9 @@ impl Cluster {
         None
     }
 
-    /// Where a node stands, by its own word.
-    pub async fn standing(&self, node: &str) -> Option<Standing> {
-        let client = self.client(&[node], QUESTION_LIMIT).ok()?;
+    /// Queries a node's applied index and state digest.
+    pub async fn standing(&self, node: &str) -> Option<AppliedState> {
+        let client = self.client(&[node], QUERY_TIMEOUT).ok()?;
         let answer = client.call_quorate("ListNodes", json!({})).await.ok()?;
         let is_it = |each: &&Value| {
             each["nodeId"]
@@ -94,7 +97,7 @@ impl Cluster {
                 .is_some_and(|id| node == format!("n{id}"))
         };
         let own = answer["nodes"].as_array()?.iter().find(is_it)?;
-        Some(Standing {
+        Some(AppliedState {
             applied: own["appliedIndex"].as_u64()?,
             digest: own["digest"]
                 .as_str()
@@ -103,7 +106,7 @@ impl Cluster {
         })
     }
 
-    /// The end of a member's log.
+    /// The last lines of a member's log.
     #[must_use]
     pub fn log_tail(&self, name: &str) -> String {
         let text = self
@@ -115,8 +118,8 @@ impl Cluster {
         lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 
-    /// What is not yet there, in words.
-    async fn missing_to_serve(&self) -> Option<String> {
+    /// Describes why the cluster is not ready, or returns `None` if it is ready.
+    async fn not_ready_reason(&self) -> Option<String> {
         for (member, addresses) in self.living_nodes() {
             match ask(&addresses.health, "/readyz?verbose").await {
                 Ok(health) if health.status == 200 => {}
@@ -149,11 +152,11 @@ impl Cluster {
             .living_nodes()
             .map(|(member, _)| member.name.as_str())
             .collect();
-        let Ok(client) = self.client(&nodes, QUESTION_LIMIT) else {
+        let Ok(client) = self.client(&nodes, QUERY_TIMEOUT) else {
             return Ok(0);
         };
         let instances = match instances(&client).await {
-            // The first agent makes the cluster when it comes.
+            // The default ECS cluster does not exist until the first agent registers.
             Err(error) if error.code() == Some("ClusterNotFoundException") => return Ok(0),
             result => result?,
         };

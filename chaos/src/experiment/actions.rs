@@ -1,4 +1,4 @@
-//! The actions that experiments may name: what each does, to whom it is usually done, how long it lasts, which parameters it takes.
+//! The actions that experiment files can use, with their descriptions, parameters and defaults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,19 +7,19 @@ use super::selector::Pool;
 use super::span::{Span, duration};
 use crate::inject::{Amount, Direction, Fault};
 
-/// Parameters by their names, as written.
+/// An action's unparsed parameter values, by name.
 pub(super) type Parameters<'a> = BTreeMap<&'a str, &'a str>;
 
-/// What an action's name stands for.
+/// The definition of an action.
 #[derive(Debug)]
 pub struct ActionKind {
-    /// As it is written: `cp:` for nodes of the control plane, `agent:` for agents, `aws:` as AWS calls it.
+    /// The `actionId`. The prefix is `cp:` for control plane nodes, `agent:` for agents, and `aws:` for AWS FIS actions.
     pub id: &'static str,
-    /// In a few words.
+    /// A short description for `quorate-chaos actions`.
     pub does: &'static str,
-    /// The parameters that it takes.
+    /// The names of the accepted parameters.
     pub parameters: &'static [&'static str],
-    /// How long it lasts if nothing is said, in seconds.
+    /// The default duration in seconds.
     seconds: u64,
     make: fn(&Parameters<'_>) -> Result<Fault, String>,
 }
@@ -32,22 +32,27 @@ pub(super) const DURATIONS: [&str; 4] = [
     "healAfter",
 ];
 
-/// How many instances of a hundred are drained.
+/// The parameter that gives the percentage of instances to drain.
 pub(super) const DRAINED: &str = "drainagePercentage";
 
-/// Parameters of AWS that narrow down an action in a way that is not known here: the value that narrows nothing, and what is done instead.
-const UNHEEDED: [(&str, &str, &str); 4] = [
+/// Unsupported AWS FIS parameters that would narrow an action. Each entry has the name, the only accepted value, and what this
+/// tool does instead.
+const UNSUPPORTED: [(&str, &str, &str); 4] = [
     (
         "processName",
         "",
-        "processes are chosen by lot, whatever their names",
+        "processes are chosen regardless of their names",
     ),
-    ("signal", "SIGKILL", "processes are killed by SIGKILL"),
-    ("sources", "0.0.0.0/0", "all traffic is meant"),
-    ("flowsPercent", "100", "all traffic is meant"),
+    (
+        "signal",
+        "SIGKILL",
+        "processes are always killed with SIGKILL",
+    ),
+    ("sources", "0.0.0.0/0", "the fault affects all traffic"),
+    ("flowsPercent", "100", "the fault affects all traffic"),
 ];
 
-/// A disk that writes more KiB than this a second is not slow, and could not be proved to be.
+/// The highest write limit, in KiB per second. A higher limit would have no measurable effect.
 const DISK_KIB_MAX: u64 = 16 << 10;
 
 const fn kind(
@@ -70,52 +75,56 @@ const fn kind(
 pub const ACTIONS: &[ActionKind] = &[
     kind(
         "cp:node-kill",
-        "kill -9, and start again",
+        "kill the node with SIGKILL, then restart it",
         &["restartAfter"],
         3,
         |_| Ok(Fault::Kill),
     ),
     kind(
         "cp:node-stop",
-        "stop in good order, and start again",
+        "stop the node gracefully, then restart it",
         &["restartAfter"],
         3,
         |_| Ok(Fault::Stop),
     ),
     kind(
         "cp:node-pause",
-        "freeze the process",
+        "pause the node with SIGSTOP",
         &["duration"],
         5,
         |_| Ok(Fault::Pause),
     ),
     kind(
         "cp:node-upgrade",
-        "stop, and start the next version (--next-binary)",
+        "restart the node with the binary from --next-binary",
         &["duration"],
         2,
         |_| Ok(Fault::Upgrade),
     ),
-    kind("cp:leader-transfer", "another node leads", &[], 1, |_| {
-        Ok(Fault::TransferLeader)
-    }),
+    kind(
+        "cp:leader-transfer",
+        "transfer leadership to the node",
+        &[],
+        1,
+        |_| Ok(Fault::TransferLeader),
+    ),
     kind(
         "cp:partition",
-        "lose packets between members",
+        "drop all packets between the node and other members",
         &["direction", "duration"],
         8,
         partition,
     ),
     kind(
         "cp:link",
-        "make what members send late, lost or slow",
+        "delay, drop or rate-limit the node's outgoing packets",
         &["latency", "jitter", "lossPercent", "rateKbit", "duration"],
         10,
         link,
     ),
     kind(
         "cp:cpu",
-        "leave the process a part of one processor",
+        "limit the node to a percentage of one CPU",
         &["percent", "duration"],
         10,
         |with| {
@@ -126,7 +135,7 @@ pub const ACTIONS: &[ActionKind] = &[
     ),
     kind(
         "cp:memory",
-        "leave the process room for so many percent more memory than it has",
+        "limit the node's memory growth to a percentage of its current usage",
         &["growthPercent", "duration"],
         10,
         |with| {
@@ -137,21 +146,21 @@ pub const ACTIONS: &[ActionKind] = &[
     ),
     kind(
         "cp:clock",
-        "set the wall clock ahead or back",
+        "shift the node's wall clock forward or back",
         &["offset", "duration"],
         10,
         clock,
     ),
     kind(
         "cp:disk-full",
-        "leave no room on the disk",
+        "fill the node's disk",
         &["duration"],
         5,
         |_| Ok(Fault::DiskFull),
     ),
     kind(
         "cp:disk-slow",
-        "let the disk write slowly",
+        "limit the write speed of the node's disk",
         &["kibPerSecond", "duration"],
         10,
         |with| {
@@ -162,7 +171,7 @@ pub const ACTIONS: &[ActionKind] = &[
     ),
     kind(
         "cp:disk-errors",
-        "have every sync fail",
+        "make every fsync fail",
         &["duration"],
         3,
         |_| Ok(Fault::DiskErrors),
@@ -180,14 +189,14 @@ pub const ACTIONS: &[ActionKind] = &[
     ),
     kind(
         "cp:power-cut",
-        "cut the power: what was not synced is lost",
+        "cut the node's power, losing writes that were not fsynced",
         &["duration"],
         3,
         |_| Ok(Fault::PowerCut),
     ),
     kind(
         "agent:kill",
-        "kill -9 the agent, not its tasks, and start it again",
+        "kill the agent with SIGKILL, then restart it; its tasks keep running",
         &["restartAfter"],
         3,
         |_| Ok(Fault::Kill),
@@ -201,54 +210,60 @@ pub const ACTIONS: &[ActionKind] = &[
     ),
     kind(
         "agent:pause",
-        "freeze the agent, not its tasks",
+        "pause the agent with SIGSTOP; its tasks keep running",
         &["duration"],
         5,
         |_| Ok(Fault::Pause),
     ),
     kind(
         "agent:partition",
-        "lose packets between agents and others",
+        "drop all packets between the agent and other members",
         &["direction", "duration"],
         8,
         partition,
     ),
     kind(
         "agent:link",
-        "make what agents send late, lost or slow",
+        "delay, drop or rate-limit the agent's outgoing packets",
         &["latency", "jitter", "lossPercent", "rateKbit", "duration"],
         10,
         link,
     ),
     kind(
         "agent:task-kill",
-        "kill processes of tasks",
+        "kill task processes",
         &["amount"],
         1,
         kill_tasks,
     ),
-    kind("aws:ecs:stop-task", "stop tasks by the API", &[], 1, |_| {
-        Ok(Fault::StopTasks {
-            amount: Amount::All,
-        })
-    }),
+    kind(
+        "aws:ecs:stop-task",
+        "stop tasks with StopTask",
+        &[],
+        1,
+        |_| {
+            Ok(Fault::StopTasks {
+                amount: Amount::All,
+            })
+        },
+    ),
     kind(
         "aws:ecs:drain-container-instances",
-        "drain instances, then let them take tasks again",
+        "drain instances, then reactivate them",
         &[DRAINED, "duration"],
         20,
         |_| Ok(Fault::Drain),
     ),
     kind(
         "aws:ecs:task-kill-process",
-        "kill processes of tasks",
+        "kill task processes",
         &["processName", "signal"],
         1,
         kill_tasks,
     ),
     kind(
         "aws:ecs:task-network-latency",
-        "make what tasks' machines send late",
+        "delay outgoing packets on the tasks' machines",
         &[
             "delayMilliseconds",
             "jitterMilliseconds",
@@ -269,7 +284,7 @@ pub const ACTIONS: &[ActionKind] = &[
     ),
     kind(
         "aws:ecs:task-network-packet-loss",
-        "lose packets that tasks' machines send",
+        "drop outgoing packets on the tasks' machines",
         &["lossPercent", "duration", "sources", "flowsPercent"],
         10,
         |with| {
@@ -301,21 +316,21 @@ pub const ACTIONS: &[ActionKind] = &[
 ];
 
 impl ActionKind {
-    /// The action of this name.
+    /// Looks up an action by its id.
     #[must_use]
     pub fn named(id: &str) -> Option<&'static Self> {
         ACTIONS.iter().find(|kind| kind.id == id)
     }
 
-    /// Whether members must have machines of their own for it, which only root can make.
+    /// Whether the action needs a separate machine for each member, which requires root.
     pub(crate) fn needs_machines(&self) -> bool {
-        // What does nothing without parameters is done to lines, which machines have.
-        let usual = self.fault(&Parameters::new());
-        usual.map_or(true, |fault| fault.needs().machines)
+        // Only the link actions fail without parameters, and they need machines.
+        let default = self.fault(&Parameters::new());
+        default.map_or(true, |fault| fault.needs().machines)
     }
 
-    /// Out of whom targets are that are given as a number only.
-    pub(super) fn usual_pool(&self) -> Pool {
+    /// The pool to choose from when a target gives only an amount, such as `COUNT(2)`.
+    pub(super) fn default_pool(&self) -> Pool {
         if self.id.starts_with("cp:") {
             Pool::Nodes
         } else {
@@ -323,27 +338,27 @@ impl ActionKind {
         }
     }
 
-    pub(super) fn usual_duration(&self) -> Span {
+    pub(super) fn default_duration(&self) -> Span {
         Span::exactly(Duration::from_secs(self.seconds))
     }
 
-    /// The fault with the values of these parameters.
+    /// Parses the parameters into a fault.
     pub(super) fn fault(&self, parameters: &Parameters<'_>) -> Result<Fault, String> {
         (self.make)(parameters)
     }
 }
 
-/// What to say about a parameter that would be passed over, if it would.
-pub(super) fn unheeded(name: &str, text: &str) -> Option<String> {
-    let (_, _, instead) = UNHEEDED
+/// Returns an error message if the parameter has a value that this tool cannot honour.
+pub(super) fn unsupported(name: &str, text: &str) -> Option<String> {
+    let (_, _, instead) = UNSUPPORTED
         .iter()
-        .find(|(known, usual, _)| *known == name && *usual != text)?;
+        .find(|(known, default, _)| *known == name && *default != text)?;
     Some(format!(
-        "{name}: {text} cannot be had here, where {instead}; leave it out"
+        "{name}: {text} is not supported, because {instead}; remove the parameter"
     ))
 }
 
-/// Which part of its targets an action is done to, where a parameter says so and not the selector.
+/// The share of the targets that `drainagePercentage` selects, if that parameter is given.
 pub(super) fn part(with: &Parameters<'_>) -> Result<Option<Amount>, String> {
     if !with.contains_key(DRAINED) {
         return Ok(None);
@@ -358,7 +373,7 @@ fn partition(with: &Parameters<'_>) -> Result<Fault, String> {
         Some("out") => Direction::Out,
         Some(other) => {
             return Err(format!(
-                "{other} is no direction; write both, in (they hear nothing) or out (they are not heard)"
+                "{other} is not a valid direction; write both, in (drop incoming packets) or out (drop outgoing packets)"
             ));
         }
     };
@@ -379,7 +394,8 @@ fn link(with: &Parameters<'_>) -> Result<Fault, String> {
     );
     if latency_ms + jitter_ms + rate_kbit + u64::from(loss_percent) == 0 {
         return Err(
-            "this changes nothing; give latency, jitter, lossPercent or rateKbit".to_owned(),
+            "the action would have no effect; set latency, jitter, lossPercent or rateKbit"
+                .to_owned(),
         );
     }
     Ok(Fault::Link {
@@ -398,7 +414,7 @@ fn clock(with: &Parameters<'_>) -> Result<Fault, String> {
     let seconds = i64::try_from(duration(text)?.as_secs()).unwrap_or(i64::MAX);
     if seconds < 5 {
         return Err(format!(
-            "an offset of {text} cannot be proved from outside; 5s is the least"
+            "an offset of {text} is too small to verify; use at least 5s"
         ));
     }
     Ok(Fault::Clock {
@@ -412,23 +428,23 @@ fn kill_tasks(with: &Parameters<'_>) -> Result<Fault, String> {
     })
 }
 
-/// A whole number within bounds.
+/// Parses an integer parameter and checks that it is within `bounds`. Returns the default if the parameter is missing.
 fn number<T>(
     with: &Parameters<'_>,
     name: &str,
-    usual: T,
+    default: T,
     bounds: std::ops::RangeInclusive<T>,
 ) -> Result<T, String>
 where
     T: std::str::FromStr + PartialOrd + std::fmt::Display,
 {
     let Some(text) = with.get(name) else {
-        return Ok(usual);
+        return Ok(default);
     };
     let number = text.parse().ok().filter(|number| bounds.contains(number));
     number.ok_or_else(|| {
         format!(
-            "{name}: {text} is no whole number from {} to {}",
+            "{name}: {text} is not an integer from {} to {}",
             bounds.start(),
             bounds.end()
         )

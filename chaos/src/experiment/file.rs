@@ -1,4 +1,4 @@
-//! The members of an experiment file, as they stand there. Places are kept, so that a mistake is shown where it is.
+//! The raw syntax of an experiment file, before validation. Values keep their source locations for error messages.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,8 +10,8 @@ use serde_saphyr::Spanned;
 
 use super::{Load, Size};
 
-/// A word with its place.
-pub(super) type Word = Spanned<Text>;
+/// A scalar with its source location.
+pub(super) type Scalar = Spanned<Text>;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -23,20 +23,20 @@ pub(super) struct File {
     pub(super) cluster: Option<Spanned<Size>>,
     #[serde(default)]
     pub(super) workload: Load,
-    pub(super) steady_state: Option<Vec<Spanned<ProbeLines>>>,
+    pub(super) steady_state: Option<Vec<Spanned<RawProbe>>>,
     #[serde(default)]
-    pub(super) actions: BTreeMap<String, Spanned<ActionLines>>,
-    pub(super) random: Option<Spanned<RandomLines>>,
-    pub(super) recover_within: Option<Word>,
+    pub(super) actions: BTreeMap<String, Spanned<RawAction>>,
+    pub(super) random: Option<Spanned<RawRandom>>,
+    pub(super) recover_within: Option<Scalar>,
     #[serde(default)]
     pub(super) allow_quorum_loss: bool,
     #[serde(default)]
-    pub(super) check: Vec<Word>,
-    /// A template's own names for whom things are done to.
+    pub(super) check: Vec<Scalar>,
+    /// The named targets of an AWS FIS template, which actions can refer to.
     #[serde(default)]
-    pub(super) targets: BTreeMap<String, TargetLines>,
+    pub(super) targets: BTreeMap<String, RawTarget>,
     pub(super) stop_conditions: Option<Vec<Spanned<Value>>>,
-    // What only AWS needs, or fills in.
+    // The remaining fields occur in AWS FIS templates and are ignored.
     #[serde(default, rename = "clientToken")]
     _client_token: Option<IgnoredAny>,
     #[serde(default, rename = "id")]
@@ -70,44 +70,44 @@ pub(super) struct Printed {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct ProbeLines {
-    pub(super) probe: Word,
-    pub(super) within: Option<Word>,
-    pub(super) run: Option<Word>,
-    pub(super) tolerate: Option<Word>,
-    pub(super) abort_after: Option<Word>,
+pub(super) struct RawProbe {
+    pub(super) probe: Scalar,
+    pub(super) within: Option<Scalar>,
+    pub(super) run: Option<Scalar>,
+    pub(super) tolerate: Option<Scalar>,
+    pub(super) abort_after: Option<Scalar>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct ActionLines {
-    pub(super) action_id: Word,
+pub(super) struct RawAction {
+    pub(super) action_id: Scalar,
     #[serde(default, rename = "description")]
     _description: Option<String>,
     #[serde(default)]
-    pub(super) targets: BTreeMap<String, Word>,
+    pub(super) targets: BTreeMap<String, Scalar>,
     #[serde(default)]
-    pub(super) parameters: BTreeMap<String, Word>,
+    pub(super) parameters: BTreeMap<String, Scalar>,
     #[serde(default)]
-    pub(super) start_after: Words,
-    pub(super) at: Option<Word>,
-    pub(super) duration: Option<Word>,
+    pub(super) start_after: NameList,
+    pub(super) at: Option<Scalar>,
+    pub(super) duration: Option<Scalar>,
     pub(super) repeat: Option<u32>,
-    pub(super) every: Option<Word>,
+    pub(super) every: Option<Scalar>,
     pub(super) weight: Option<u32>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RandomLines {
+pub(super) struct RawRandom {
     pub(super) count: u32,
-    pub(super) within: Word,
+    pub(super) within: Scalar,
 }
 
-/// How a template of AWS says whom it means. Resources there have no counterpart here, except how many of them.
+/// A target in an AWS FIS template. Only `selectionMode` is used, because AWS resources do not exist here.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct TargetLines {
+pub(super) struct RawTarget {
     pub(super) selection_mode: String,
     resource_type: Option<String>,
     resource_arns: Option<Spanned<Value>>,
@@ -116,10 +116,10 @@ pub(super) struct TargetLines {
     parameters: Option<Spanned<Value>>,
 }
 
-impl TargetLines {
-    /// What chooses among resources in a way that means nothing here: its name and its line.
-    pub(super) fn unheeded(&self) -> Vec<(&'static str, u64)> {
-        // There is one cluster, whatever it is called.
+impl RawTarget {
+    /// The name and line of each resource filter that is set but not supported.
+    pub(super) fn unsupported(&self) -> Vec<(&'static str, u64)> {
+        // There is only one cluster to target, so cluster filters can be ignored.
         if self.resource_type.as_deref() == Some("aws:ecs:cluster") {
             return Vec::new();
         }
@@ -137,7 +137,7 @@ impl TargetLines {
     }
 }
 
-/// AWS prints what was not given as an empty list or map.
+/// Whether a value is unset. AWS prints unset values as empty lists or maps.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -147,7 +147,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// A scalar as it was written, whatever type YAML sees in it.
+/// A scalar as text, even if YAML would parse it as a number or a boolean.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Text(pub(super) String);
 
@@ -157,30 +157,30 @@ impl<'de> Deserialize<'de> for Text {
     }
 }
 
-/// One name, or a list of them.
+/// A list of names. The file may also give a single name without a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Words(pub(super) Vec<String>);
+pub(super) struct NameList(pub(super) Vec<String>);
 
-impl<'de> Deserialize<'de> for Words {
+impl<'de> Deserialize<'de> for NameList {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct OneOrMany;
         impl<'de> Visitor<'de> for OneOrMany {
-            type Value = Words;
+            type Value = NameList;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a name or a list of names")
             }
 
-            fn visit_str<E>(self, name: &str) -> Result<Words, E> {
-                Ok(Words(vec![name.to_owned()]))
+            fn visit_str<E>(self, name: &str) -> Result<NameList, E> {
+                Ok(NameList(vec![name.to_owned()]))
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut names: A) -> Result<Words, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut names: A) -> Result<NameList, A::Error> {
                 let mut all = Vec::new();
                 while let Some(name) = names.next_element()? {
                     all.push(name);
                 }
-                Ok(Words(all))
+                Ok(NameList(all))
             }
         }
         from.deserialize_any(OneOrMany)

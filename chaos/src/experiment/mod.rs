@@ -1,7 +1,7 @@
-//! Experiments: what a person writes down, read and checked before anything is touched.
+//! Parses and validates experiment files. Start reading at [`Experiment`].
 //!
-//! A file says how a healthy cluster looks (`steadyState`), what is done to it (`actions`, a graph in time), when to give up (`abort`) and how soon
-//! all must be well again. YAML and JSON are read, and templates of AWS Fault Injection Service.
+//! A file defines health probes (`steadyState`), faults and their timing (`actions`), and how quickly the cluster must recover
+//! (`recoverWithin`). It can be YAML, JSON, or a template for AWS Fault Injection Service (FIS).
 
 mod actions;
 mod file;
@@ -25,52 +25,52 @@ pub use span::Span;
 
 use crate::inject::Fault;
 
-/// An experiment that makes sense. Whether it fits a cluster is seen when its plan is drawn.
+/// A validated experiment. Its targets are checked against a cluster later, when a plan is generated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Experiment {
-    /// What it is called.
+    /// The experiment's name.
     pub name: String,
-    /// What it shows, in a sentence or two.
+    /// A short description of what the experiment tests.
     pub description: String,
-    /// Where its random choices begin, unless the caller says so.
+    /// The seed for random choices, unless `--seed` overrides it.
     pub seed: Option<u64>,
-    /// What is the same whatever is drawn.
-    pub frame: Frame,
-    /// The actions, by their names.
+    /// The settings that do not depend on the seed.
+    pub frame: Settings,
+    /// The actions, by name.
     pub actions: BTreeMap<String, Action>,
-    /// If set, actions are not done as written, but drawn out of them.
+    /// If set, actions are chosen and timed at random instead of following their own schedules.
     pub random: Option<Random>,
 }
 
-/// What surrounds the faults.
+/// An experiment's settings other than its faults: the cluster, the workload and the pass criteria.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Frame {
-    /// The cluster that is started where there is none.
+pub struct Settings {
+    /// The size of the cluster to start if none exists.
     pub cluster: Size,
-    /// What clients do meanwhile.
+    /// The client load during the run.
     pub workload: Load,
-    /// How it is known that all is well.
+    /// The probes that decide whether the cluster is healthy.
     pub steady_state: Vec<Probe>,
-    /// How long faults go on being watched for after the last one ended.
+    /// How long the cluster may take to become healthy after the last fault.
     pub recover_within: Duration,
-    /// Whether a majority of nodes may be taken away.
+    /// Whether faults may make a majority of the nodes unavailable.
     pub allow_quorum_loss: bool,
-    /// Promises that are judged; all where none is named.
+    /// The names of the invariants to check. An empty list selects all invariants.
     pub check: Vec<String>,
 }
 
-/// How big a cluster is.
+/// The size and timing of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Size {
-    /// Nodes of the control plane.
+    /// The number of control plane nodes.
     pub nodes: u8,
-    /// Agents.
+    /// The number of agents.
     pub agents: u8,
-    /// Zones that members are divided into.
+    /// The number of availability zones.
     pub zones: u8,
-    /// Seconds of silence after which an instance's tasks are given up.
+    /// Seconds without contact after which an instance's tasks are considered lost.
     pub lost_after_s: u64,
 }
 
@@ -85,15 +85,15 @@ impl Default for Size {
     }
 }
 
-/// What clients do while faults come and go.
+/// The client load during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Load {
-    /// Clients that call at the same time.
+    /// The number of concurrent clients.
     pub clients: u32,
-    /// Calls a second, of all of them together.
+    /// The total number of requests per second.
     pub rate: u32,
-    /// Services that are kept, and deployed again and again.
+    /// The number of services, each of which is redeployed repeatedly.
     pub services: u32,
 }
 
@@ -107,45 +107,45 @@ impl Default for Load {
     }
 }
 
-/// One look at whether all is well.
+/// A health check that runs repeatedly during an experiment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Probe {
-    /// At what.
-    pub look: Look,
-    /// How long it may be unwell while faults go on; without it that is not judged.
+    /// What the probe checks.
+    pub look: ProbeKind,
+    /// How long the probe may fail continuously during the fault phase. `None` means no limit.
     pub tolerate: Option<Duration>,
-    /// The run is given up when it is unwell for this long.
+    /// The run is aborted if the probe fails continuously for this long.
     pub abort_after: Option<Duration>,
 }
 
-/// What a probe looks at.
+/// The condition that a probe checks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(
     tag = "probe",
     rename_all = "camelCase",
     rename_all_fields = "camelCase"
 )]
-pub enum Look {
-    /// Calls are answered at every living node, within this time.
+pub enum ProbeKind {
+    /// Some node responds to an API call in time.
     Api {
-        /// For each call.
+        /// The timeout of the call.
         within: Duration,
     },
     /// Every node is ready and every agent is connected.
     Members,
-    /// Every service runs what it wants.
+    /// Every service runs at least its desired count.
     Services,
     /// Requests through a load balancer reach a service that the probe creates.
     Balancer,
-    /// A command of the shell ends with 0.
+    /// A shell command exits with status 0.
     Command {
         /// The command.
         run: String,
     },
 }
 
-impl std::fmt::Display for Look {
+impl std::fmt::Display for ProbeKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Api { .. } => f.write_str("api"),
@@ -157,36 +157,40 @@ impl std::fmt::Display for Look {
     }
 }
 
-/// One thing that is done, perhaps several times.
+/// A fault with its targets and its schedule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Action {
-    /// The line of the file where it stands.
+    /// The action's line in the experiment file.
     pub line: u64,
-    /// What is done.
+    /// The fault to inject.
     pub fault: Fault,
-    /// To whom.
+    /// The members to inject the fault into.
     pub to: Selector,
-    /// Of partitions and bad lines: between them and whom.
+    /// For a partition or a degraded link, the members on the other side.
     pub from: Selector,
-    /// Actions that must be over before.
+    /// The actions that must finish before this action starts.
     pub start_after: Vec<String>,
-    /// How long after that it begins.
+    /// The delay after the `start_after` actions finish, or after the fault phase begins if there are none.
     pub at: Span,
-    /// How long it lasts.
+    /// How long the fault lasts.
     pub duration: Span,
-    /// How often it is done, from 1.
+    /// How many times the fault is injected, at least 1.
     pub repeat: u32,
-    /// The time from one beginning to the next.
+    /// The time between the starts of two repetitions.
     pub every: Span,
-    /// Of drawn actions: how likely, beside the others.
+    /// The action's relative probability when actions are chosen at random.
     pub weight: u32,
 }
 
-/// Actions that are drawn out of those that a file lists.
+/// Settings for choosing an experiment's actions at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Random {
-    /// How many.
+    /// The number of faults to choose.
     pub count: u32,
-    /// In which time they begin.
+    /// The period within which all faults begin.
     pub within: Duration,
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ProbeKind as Look, Settings as Frame};

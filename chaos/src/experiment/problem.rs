@@ -1,22 +1,22 @@
-//! What is wrong with an experiment file: where, what, and what may have been meant.
+//! Validation errors in an experiment file, with line numbers and spelling suggestions.
 
 use std::fmt;
 
-/// One mistake.
+/// One validation error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The line, from 1; 0 where the whole file is meant.
+    /// The line number, counted from 1. It is 0 if the error concerns the entire file.
     pub line: u64,
     /// What is wrong, and what to write instead.
     pub what: String,
 }
 
-/// All mistakes that were found in a file, which is never empty of them.
+/// All validation errors of a file. There is always at least one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problems {
-    /// The file, as it was named.
+    /// The file name, as the user gave it.
     pub file: String,
-    /// In the order of lines.
+    /// The errors, ordered by line.
     pub all: Vec<Problem>,
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// ` Did you mean X?`, if something known is near, else what there is.
+/// Suggests the known value that is most similar to `word`, or lists all known values if none is similar.
 pub(super) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let known: Vec<&str> = known.into_iter().collect();
     let near = |each: &&&str| strsim::normalized_damerau_levenshtein(word, each) > 0.6;
@@ -43,6 +43,6 @@ pub(super) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str
         |each: &&str| (strsim::normalized_damerau_levenshtein(word, each) * 1_000.0) as u64;
     match known.iter().filter(near).max_by_key(|each| likeness(each)) {
         Some(near) => format!("did you mean {near}?"),
-        None => format!("there are: {}", known.join(", ")),
+        None => format!("choose from: {}", known.join(", ")),
     }
 }

@@ -1,4 +1,4 @@
-//! From a file's text to an experiment, or to everything that is wrong with it.
+//! Converts the text of an experiment file to an [`Experiment`], collecting all validation errors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,28 +6,28 @@ use std::time::Duration;
 use serde::de::IgnoredAny;
 use serde_saphyr::Spanned;
 
-use super::actions::{ACTIONS, ActionKind, DRAINED, DURATIONS, Parameters, part, unheeded};
-use super::file::{ActionLines, File, Printed, ProbeLines, RandomLines, TargetLines, Word};
+use super::actions::{ACTIONS, ActionKind, DRAINED, DURATIONS, Parameters, part, unsupported};
+use super::file::{File, Printed, RawAction, RawProbe, RawRandom, RawTarget, Scalar};
 use super::problem::{Problem, Problems, suggestion};
 use super::selector::{Pool, Selector};
 use super::span::{Span, duration};
-use super::{Action, Experiment, Frame, Look, Probe, Random, Size};
+use super::{Action, Experiment, Probe, ProbeKind, Random, Settings, Size};
 use crate::inject::{Amount, Fault};
 use crate::report::must_be_known;
 
-/// A call to a cluster that is well is answered long before, also on a busy machine.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// The default timeout of the `api` probe. A healthy cluster responds much faster, even on a busy host.
+const API_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// When a cluster is expected to be well again, if the file does not say.
+/// The default for `recoverWithin`.
 const RECOVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Actions that repeat begin this long after each other, if the file does not say.
+/// The default for `every`, the interval between the repetitions of an action.
 const EVERY: Duration = Duration::from_secs(15);
 
-/// Reads an experiment. `file` is how it is called in what is said about it.
+/// Parses and validates an experiment. `file` is used in error messages and as the default name.
 ///
 /// # Errors
-/// All mistakes at once, each with its line.
+/// Returns all validation errors, each with its line number.
 pub fn read(file: &str, text: &str) -> Result<Experiment, Problems> {
     let parsed = if is_printed(text) {
         serde_saphyr::from_str(text).map(|printed: Printed| printed.experiment_template)
@@ -56,19 +56,19 @@ pub fn read(file: &str, text: &str) -> Result<Experiment, Problems> {
     })
 }
 
-/// Whether a text is what `aws fis get-experiment-template` prints, with the template one level down.
+/// Whether the text is output of `aws fis get-experiment-template`, which wraps the template in `experimentTemplate`.
 fn is_printed(text: &str) -> bool {
     let top: Result<BTreeMap<String, IgnoredAny>, _> = serde_saphyr::from_str(text);
     top.is_ok_and(|top| top.contains_key("experimentTemplate"))
 }
 
-/// Collects what is wrong and goes on, so that a person mends a file once.
+/// Validates a file. It continues after an error, so that the user can fix all errors at once.
 struct Reader {
     problems: Vec<Problem>,
 }
 
 impl Reader {
-    fn wrong(&mut self, line: u64, what: impl Into<String>) {
+    fn report(&mut self, line: u64, what: impl Into<String>) {
         self.problems.push(Problem {
             line,
             what: what.into(),
@@ -81,18 +81,18 @@ impl Reader {
             .map(|stem| stem.to_string_lossy().into_owned());
         let names: Vec<String> = from.actions.keys().cloned().collect();
         if names.is_empty() {
-            self.wrong(
+            self.report(
                 0,
-                "there are no actions; `quorate-chaos actions` lists those there are",
+                "the file has no actions; `quorate-chaos actions` lists the available actions",
             );
         }
-        self.only_known_choices(&from);
+        self.reject_unsupported(&from);
         let actions: BTreeMap<String, Action> = from
             .actions
             .into_iter()
-            .filter_map(|(name, lines)| Some((name, self.action(lines, &names, &from.targets)?)))
+            .filter_map(|(name, raw)| Some((name, self.action(raw, &names, &from.targets)?)))
             .collect();
-        self.no_circles(&actions);
+        self.reject_cycles(&actions);
         let random = from.random.map(|random| self.random(random, &actions));
         let recover_within = self.time(&from.recover_within, RECOVER_WITHIN);
         let steady_state = match from.steady_state {
@@ -101,11 +101,11 @@ impl Reader {
                 .filter_map(|probe| self.probe(probe))
                 .collect(),
             None => [
-                Look::Api {
-                    within: ANSWER_LIMIT,
+                ProbeKind::Api {
+                    within: API_TIMEOUT,
                 },
-                Look::Members,
-                Look::Services,
+                ProbeKind::Members,
+                ProbeKind::Services,
             ]
             .map(|look| Probe {
                 look,
@@ -121,7 +121,7 @@ impl Reader {
                 .unwrap_or_else(|| "experiment".to_owned()),
             description: from.description.trim().to_owned(),
             seed: from.seed,
-            frame: Frame {
+            frame: Settings {
                 cluster: from
                     .cluster
                     .map(|size| self.size(&size))
@@ -133,7 +133,7 @@ impl Reader {
                 check: from
                     .check
                     .into_iter()
-                    .map(|name| self.promise(name))
+                    .map(|name| self.invariant(name))
                     .collect(),
             },
             actions,
@@ -144,7 +144,7 @@ impl Reader {
     fn size(&mut self, size: &Spanned<Size>) -> Size {
         let Size { nodes, agents, .. } = size.value;
         if nodes == 0 || nodes > 9 || agents > 50 {
-            self.wrong(
+            self.report(
                 size.referenced.line(),
                 "cluster: 1 to 9 nodes and up to 50 agents can be started",
             );
@@ -152,29 +152,24 @@ impl Reader {
         size.value
     }
 
-    /// The name of one that is judged.
-    fn promise(&mut self, name: Word) -> String {
+    /// Validates an invariant name in the `check` list.
+    fn invariant(&mut self, name: Scalar) -> String {
         let (line, name) = (name.referenced.line(), name.value.0);
         if let Err(what) = must_be_known(std::slice::from_ref(&name)) {
-            self.wrong(line, what);
+            self.report(line, what);
         }
         name
     }
 
-    /// A run that does nothing would pass for one in which all went well.
-    fn random(
-        &mut self,
-        lines: Spanned<RandomLines>,
-        actions: &BTreeMap<String, Action>,
-    ) -> Random {
-        let (line, random) = (lines.referenced.line(), lines.value);
+    /// Validates the `random` section. It must be able to choose a fault, because a run without faults would pass trivially.
+    fn random(&mut self, raw: Spanned<RawRandom>, actions: &BTreeMap<String, Action>) -> Random {
+        let (line, random) = (raw.referenced.line(), raw.value);
         if random.count == 0 {
-            self.wrong(line, "random: a count of 0 does nothing; write 1 or more");
+            self.report(line, "random: a count of 0 does nothing; write 1 or more");
         }
         if !actions.is_empty() && actions.values().all(|action| action.weight == 0) {
-            let what =
-                "random: every action has weight 0, so that none can be drawn; give one 1 or more";
-            self.wrong(line, what);
+            let what = "random: every action has weight 0, so none can be chosen; give an action a weight of 1 or more";
+            self.report(line, what);
         }
         Random {
             count: random.count,
@@ -182,19 +177,20 @@ impl Reader {
         }
     }
 
-    /// A template of AWS may choose its targets, or give up, by what is not here. Passing over that would do more than it says.
-    fn only_known_choices(&mut self, from: &File) {
+    /// Rejects unsupported target filters and stop conditions in an AWS FIS template. Ignoring them would inject more faults than
+    /// the template asks for.
+    fn reject_unsupported(&mut self, from: &File) {
         for (name, target) in &from.targets {
-            for (key, line) in target.unheeded() {
-                self.wrong(line, format!("{name}: {key} chooses among resources of AWS, and there are none here; leave it out, and say how many by selectionMode"));
+            for (key, line) in target.unsupported() {
+                self.report(line, format!("{name}: {key} selects AWS resources and is not supported; remove it, and set the number of targets with selectionMode"));
             }
         }
         for condition in from.stop_conditions.iter().flatten() {
             let source = condition.value["source"].as_str().unwrap_or("this");
             if source != "none" {
-                self.wrong(
+                self.report(
                     condition.referenced.line(),
-                    format!("stopConditions: {source} is not watched here; leave it out, and write `abortAfter` at a probe of steadyState"),
+                    format!("stopConditions: {source} is not supported; remove it, and set `abortAfter` on a steadyState probe instead"),
                 );
             }
         }
@@ -202,21 +198,21 @@ impl Reader {
 
     fn action(
         &mut self,
-        lines: Spanned<ActionLines>,
+        raw: Spanned<RawAction>,
         names: &[String],
-        targets: &BTreeMap<String, TargetLines>,
+        targets: &BTreeMap<String, RawTarget>,
     ) -> Option<Action> {
-        let (line, action) = (lines.referenced.line(), lines.value);
+        let (line, action) = (raw.referenced.line(), raw.value);
         let id = &action.action_id;
         let Some(kind) = ActionKind::named(&id.value.0) else {
             let known = suggestion(&id.value.0, ACTIONS.iter().map(|kind| kind.id));
-            self.wrong(
+            self.report(
                 id.referenced.line(),
                 format!("there is no action {}; {known}", id.value.0),
             );
             return None;
         };
-        self.only_known_parameters(kind, &action);
+        self.validate_parameters(kind, &action);
         let parameters: Parameters<'_> = action
             .parameters
             .iter()
@@ -224,7 +220,7 @@ impl Reader {
             .collect();
         let fault = kind
             .fault(&parameters)
-            .map_err(|what| self.wrong(line, what))
+            .map_err(|what| self.report(line, what))
             .ok()?;
         let lasting = DURATIONS
             .iter()
@@ -236,7 +232,7 @@ impl Reader {
             .iter()
             .filter(|name| !names.contains(name))
         {
-            self.wrong(
+            self.report(
                 line,
                 format!(
                     "startAfter: there is no action {unknown}; {}",
@@ -247,8 +243,8 @@ impl Reader {
         let (mut to, from) = self.targets(kind, &action, line, targets)?;
         let fault = part(&parameters)
             .and_then(|part| settle_amount(fault, &mut to, part))
-            .and_then(|fault| only_whole_lines_are_squeezed(fault, &from))
-            .map_err(|what| self.wrong(line, what))
+            .and_then(|fault| validate_rate_limit(fault, &from))
+            .map_err(|what| self.report(line, what))
             .ok()?;
         Some(Action {
             line,
@@ -257,14 +253,14 @@ impl Reader {
             from,
             start_after: action.start_after.0.clone(),
             at: self.span(action.at.as_ref(), Span::default()),
-            duration: self.span(lasting, kind.usual_duration()),
+            duration: self.span(lasting, kind.default_duration()),
             repeat: action.repeat.unwrap_or(1).max(1),
             every: self.span(action.every.as_ref(), Span::exactly(EVERY)),
             weight: action.weight.unwrap_or(1),
         })
     }
 
-    fn only_known_parameters(&mut self, kind: &ActionKind, action: &ActionLines) {
+    fn validate_parameters(&mut self, kind: &ActionKind, action: &RawAction) {
         for (name, value) in &action.parameters {
             let line = value.referenced.line();
             if !kind.parameters.contains(&name.as_str()) {
@@ -273,35 +269,35 @@ impl Reader {
                 } else {
                     suggestion(name, kind.parameters.iter().copied())
                 };
-                self.wrong(
+                self.report(
                     line,
                     format!("{} has no parameter {name}; {known}", kind.id),
                 );
-            } else if let Some(what) = unheeded(name, &value.value.0) {
-                self.wrong(line, what);
+            } else if let Some(what) = unsupported(name, &value.value.0) {
+                self.report(line, what);
             }
         }
     }
 
-    /// The two sides: whom it is done to, and for faults between members, who the others are.
+    /// Parses an action's targets. Returns the affected members and, for network faults, the members on the other side.
     fn targets(
         &mut self,
         kind: &ActionKind,
-        action: &ActionLines,
+        action: &RawAction,
         line: u64,
-        named: &BTreeMap<String, TargetLines>,
+        named: &BTreeMap<String, RawTarget>,
     ) -> Option<(Selector, Selector)> {
         let (mut to, mut from) = (None, None);
-        for (key, word) in &action.targets {
+        for (key, scalar) in &action.targets {
             let text = named
-                .get(&word.value.0)
-                .map_or(word.value.0.as_str(), |target| {
+                .get(&scalar.value.0)
+                .map_or(scalar.value.0.as_str(), |target| {
                     target.selection_mode.as_str()
                 });
             let pool = match key.as_str() {
                 "nodes" => Pool::Nodes,
                 "agents" => Pool::Agents,
-                _ => kind.usual_pool(),
+                _ => kind.default_pool(),
             };
             let side = if ["b", "from"].contains(&key.as_str()) {
                 &mut from
@@ -309,14 +305,14 @@ impl Reader {
                 &mut to
             };
             if side.is_some() {
-                self.wrong(
-                    word.referenced.line(),
-                    format!("{key}: this side is named already; the other one is called `from`"),
+                self.report(
+                    scalar.referenced.line(),
+                    format!("{key}: this side of the fault already has a target; use `from` for the other side"),
                 );
                 return None;
             }
             let selector = Selector::parse(text, &pool)
-                .map_err(|what| self.wrong(word.referenced.line(), format!("{key}: {what}")));
+                .map_err(|what| self.report(scalar.referenced.line(), format!("{key}: {what}")));
             *side = Some(selector.ok()?);
         }
         let everybody_else = || Selector {
@@ -325,7 +321,7 @@ impl Reader {
             in_turn: false,
         };
         if to.is_none() && !matches!(kind.fault(&Parameters::new()), Ok(Fault::Wait)) {
-            self.wrong(
+            self.report(
                 line,
                 format!(
                     "{} needs targets, as in `targets: {{nodes: leader}}`",
@@ -344,28 +340,30 @@ impl Reader {
         ))
     }
 
-    fn probe(&mut self, lines: Spanned<ProbeLines>) -> Option<Probe> {
-        let (line, probe) = (lines.referenced.line(), lines.value);
-        let within = self.time(&probe.within, ANSWER_LIMIT);
+    fn probe(&mut self, raw: Spanned<RawProbe>) -> Option<Probe> {
+        let (line, probe) = (raw.referenced.line(), raw.value);
+        let within = self.time(&probe.within, API_TIMEOUT);
         let look = match (probe.probe.value.0.as_str(), probe.run) {
-            ("api", None) => Look::Api { within },
-            ("members", None) => Look::Members,
-            ("services", None) => Look::Services,
-            ("balancer", None) => Look::Balancer,
-            ("command", Some(run)) => Look::Command { run: run.value.0 },
+            ("api", None) => ProbeKind::Api { within },
+            ("members", None) => ProbeKind::Members,
+            ("services", None) => ProbeKind::Services,
+            ("balancer", None) => ProbeKind::Balancer,
+            ("command", Some(run)) => ProbeKind::Command { run: run.value.0 },
             ("command", None) => {
-                self.wrong(line, "probe command needs `run`, a command of the shell that ends with 0 when all is well");
+                self.report(line, "a command probe needs `run`, a shell command that exits with 0 when the cluster is healthy");
                 return None;
             }
             (known @ ("api" | "members" | "services" | "balancer"), Some(_)) => {
-                self.wrong(
+                self.report(
                     line,
-                    format!("probe {known} runs no command; write `probe: command`"),
+                    format!(
+                        "probe {known} does not accept `run`; remove it, or write `probe: command`"
+                    ),
                 );
                 return None;
             }
             (unknown, _) => {
-                self.wrong(
+                self.report(
                     line,
                     format!(
                         "there is no probe {unknown}; {}",
@@ -393,24 +391,25 @@ impl Reader {
         })
     }
 
-    fn span(&mut self, word: Option<&Word>, usual: Span) -> Span {
-        let Some(word) = word else { return usual };
-        Span::parse(&word.value.0).unwrap_or_else(|what| {
-            self.wrong(word.referenced.line(), what);
-            usual
+    fn span(&mut self, scalar: Option<&Scalar>, default: Span) -> Span {
+        let Some(scalar) = scalar else { return default };
+        Span::parse(&scalar.value.0).unwrap_or_else(|what| {
+            self.report(scalar.referenced.line(), what);
+            default
         })
     }
 
-    fn time(&mut self, word: &Option<Word>, usual: Duration) -> Duration {
-        let Some(word) = word else { return usual };
-        duration(&word.value.0).unwrap_or_else(|what| {
-            self.wrong(word.referenced.line(), what);
-            usual
+    fn time(&mut self, scalar: &Option<Scalar>, default: Duration) -> Duration {
+        let Some(scalar) = scalar else { return default };
+        duration(&scalar.value.0).unwrap_or_else(|what| {
+            self.report(scalar.referenced.line(), what);
+            default
         })
     }
 
-    /// Takes away actions that wait for nothing that is left; those that remain wait for each other.
-    fn no_circles(&mut self, actions: &BTreeMap<String, Action>) {
+    /// Rejects cycles in `startAfter`. Repeatedly removes the actions that have no remaining dependencies. Any action left over
+    /// depends on a cycle.
+    fn reject_cycles(&mut self, actions: &BTreeMap<String, Action>) {
         let mut left: BTreeMap<&String, &Action> = actions.iter().collect();
         loop {
             let free: Vec<&String> = left
@@ -432,10 +431,10 @@ impl Reader {
         }
         if let Some((name, action)) = left.first_key_value() {
             let line = action.line;
-            self.wrong(
+            self.report(
                 line,
                 format!(
-                    "startAfter: {name} waits for itself, by way of {}",
+                    "startAfter: {name} can never start, because there is a cycle among {}",
                     left.keys()
                         .map(|name| name.as_str())
                         .collect::<Vec<_>>()
@@ -446,24 +445,24 @@ impl Reader {
     }
 }
 
-/// A line has one width, whoever is at its other end.
-fn only_whole_lines_are_squeezed(fault: Fault, from: &Selector) -> Result<Fault, String> {
+/// Rejects `rateKbit` together with `from`, because a rate limit applies to the entire network interface.
+fn validate_rate_limit(fault: Fault, from: &Selector) -> Result<Fault, String> {
     match fault {
         Fault::Link { rate_kbit: 1.., .. } if from.pool != Pool::Others => Err(
-            "rateKbit holds for all that a member sends; leave out `from`, or have another action for it"
+            "rateKbit applies to all outgoing traffic of a member; remove `from`, or move rateKbit to a separate action"
                 .to_owned(),
         ),
         fault => Ok(fault),
     }
 }
 
-/// How many is said once: by the selector, or by a parameter. Tasks are not members: of them the fault itself says how many, on all agents
-/// that are chosen from.
+/// Resolves how many targets a fault affects. The amount may come from the selector or from a parameter, but not from both. For
+/// `StopTasks` the amount counts tasks, so it moves into the fault and all agents in the pool are selected.
 fn settle_amount(fault: Fault, to: &mut Selector, part: Option<Amount>) -> Result<Fault, String> {
     if let Some(part) = part {
         if to.amount != Amount::All {
             return Err(format!(
-                "{DRAINED} says how many, and so do the targets ({}); write ALL there, or leave the parameter out",
+                "{DRAINED} conflicts with the amount in the targets ({}); set the targets to ALL, or remove the parameter",
                 to.amount
             ));
         }

@@ -1,15 +1,16 @@
-//! Who a fault is done to, in a file's words: `leader`, `COUNT(2) of followers`, `PERCENT(25)`, `each`, `one zone`, `n1`.
+//! Parses the target selectors of an experiment file, such as `leader`, `COUNT(2) of followers`, `PERCENT(25)`, `each`, `one
+//! zone` and `n1`.
 
 use crate::inject::Amount;
 
 use super::problem::suggestion;
 
-/// Members that can be named together.
+/// A group of members from which targets are chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pool {
-    /// Whoever leads when the fault begins.
+    /// The node that is the leader when the fault begins.
     Leader,
-    /// The nodes that do not lead when the fault begins.
+    /// The nodes that are not the leader when the fault begins.
     Followers,
     /// All nodes.
     Nodes,
@@ -17,26 +18,26 @@ pub enum Pool {
     Agents,
     /// Nodes and agents.
     All,
-    /// Of a partition: all that are not on the other side.
+    /// For a network fault, all members that are not its targets.
     Others,
-    /// All members in one zone, by its name, or in one that is drawn.
+    /// All members of the named zone, or of a random zone if no name is given.
     Zone(Option<String>),
-    /// These.
+    /// The named members.
     Members(Vec<String>),
 }
 
-/// Some members of a pool.
+/// Selects some members of a pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
-    /// Out of whom.
+    /// The members to choose from.
     pub pool: Pool,
-    /// How many, drawn by lot.
+    /// How many members to choose at random.
     pub amount: Amount,
-    /// Whether each repetition takes the next one, until all have had their turn.
+    /// Whether each repetition of the action targets the next member of the pool (`each`).
     pub in_turn: bool,
 }
 
-/// What a selector may name besides members and zones.
+/// The selectors that error messages suggest.
 const WORDS: [&str; 10] = [
     "leader",
     "followers",
@@ -51,8 +52,8 @@ const WORDS: [&str; 10] = [
 ];
 
 impl Selector {
-    /// Reads one. `usual` is out of whom a mere number is.
-    pub(super) fn parse(text: &str, usual: &Pool) -> Result<Self, String> {
+    /// Parses a selector. The `default` pool is used if the text gives only an amount.
+    pub(super) fn parse(text: &str, default: &Pool) -> Result<Self, String> {
         let text = text.trim();
         let (amount, pool) = match text.split_once(" of ") {
             Some((amount, pool)) => (Some(amount.trim()), Some(pool.trim())),
@@ -61,27 +62,29 @@ impl Selector {
             }
             None => (None, Some(text)),
         };
-        let pool = pool.map_or_else(|| Ok(usual.clone()), parse_pool)?;
-        let whole = |amount| Self {
+        let pool = pool.map_or_else(|| Ok(default.clone()), parse_pool)?;
+        let selector = |amount| Self {
             pool: pool.clone(),
             amount,
             in_turn: false,
         };
         match amount {
-            None => Ok(whole(Amount::All)),
-            Some("random") => Ok(whole(Amount::Count(1))),
+            None => Ok(selector(Amount::All)),
+            Some("random") => Ok(selector(Amount::Count(1))),
             Some("each") => Ok(Self {
                 in_turn: true,
-                ..whole(Amount::Count(1))
+                ..selector(Amount::Count(1))
             }),
-            Some(amount) => parse_amount(amount).map(whole).ok_or_else(|| {
-                format!("{amount} is no amount; write COUNT(2), PERCENT(25), random or each")
+            Some(amount) => parse_amount(amount).map(selector).ok_or_else(|| {
+                format!(
+                    "{amount} is not a valid amount; write COUNT(2), PERCENT(25), random or each"
+                )
             }),
         }
     }
 }
 
-/// AWS's selection modes.
+/// Parses an AWS FIS selection mode: `ALL`, `COUNT(n)` or `PERCENT(n)`.
 fn parse_amount(text: &str) -> Option<Amount> {
     let number = |kind: &str| {
         text.strip_prefix(kind)?
@@ -123,7 +126,7 @@ fn parse_pool(text: &str) -> Result<Pool, String> {
             };
             if let Some(wrong) = names.iter().find(|name| !is_member(name)) {
                 return Err(format!(
-                    "{wrong} names no member; {}",
+                    "{wrong} is not a valid target; {}",
                     suggestion(wrong, WORDS)
                 ));
             }
@@ -137,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_chosen_in_words() {
+    fn selectors_are_parsed() {
         let parse = |text| Selector::parse(text, &Pool::Nodes);
         let chosen = |pool, amount, in_turn| {
             Ok(Selector {

@@ -1,22 +1,22 @@
-//! Lengths of time as people write them, exact or within bounds: `500ms`, `10s`, `2m`, `PT30S`, `2s..8s`.
+//! Parses durations and duration ranges, such as `500ms`, `10s`, `2m`, `PT30S` and `2s..8s`.
 
 use std::fmt;
 use std::time::Duration;
 
-/// No experiment waits for longer than this between two things.
+/// The longest duration that an experiment file may contain.
 const LONGEST: Duration = Duration::from_secs(24 * 3_600);
 
-/// A length of time that is drawn between two bounds.
+/// An inclusive range from which a duration is chosen at random.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// At least.
+    /// The lower bound.
     pub min: Duration,
-    /// At most.
+    /// The upper bound.
     pub max: Duration,
 }
 
 impl Span {
-    /// Exactly this.
+    /// A range that contains only `time`.
     #[must_use]
     pub const fn exactly(time: Duration) -> Self {
         Self {
@@ -25,7 +25,7 @@ impl Span {
         }
     }
 
-    /// Reads one; says what would be right where it cannot.
+    /// Parses a duration or a range. The error message suggests a correction.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (min, max) = text.split_once("..").unwrap_or((text, text));
         let span = Self {
@@ -38,10 +38,10 @@ impl Span {
         Ok(span)
     }
 
-    /// One length, to the millisecond.
-    pub(crate) fn draw(self, lots: &mut fastrand::Rng) -> Duration {
+    /// Chooses a random duration from the range, in whole milliseconds.
+    pub(crate) fn draw(self, rng: &mut fastrand::Rng) -> Duration {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        Duration::from_millis(lots.u64(ms(self.min)..=ms(self.max)))
+        Duration::from_millis(rng.u64(ms(self.min)..=ms(self.max)))
     }
 }
 
@@ -54,10 +54,10 @@ impl fmt::Display for Span {
     }
 }
 
-/// One length of time.
+/// Parses a single duration.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
-    let wrong = || format!("{text} is no length of time; write 500ms, 10s, 2m or 1h");
+    let wrong = || format!("{text} is not a valid duration; write 500ms, 10s, 2m or 1h");
     if text.parse::<f64>().is_ok() {
         return Err(format!("{text} has no unit; write {text}s or {text}ms"));
     }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_and_aws_write_lengths_of_time() {
+    fn short_and_iso_durations_are_parsed() {
         for (text, ms) in [
             ("500ms", 500),
             ("10s", 10_000),
@@ -95,8 +95,8 @@ mod tests {
             ("10", "write 10s"),
             ("ten", "500ms"),
             ("8s..2s", "2s..8s"),
-            ("-5s", "no length"),
-            ("PT5", "no length"),
+            ("-5s", "not a valid duration"),
+            ("PT5", "not a valid duration"),
             ("99h", "soak"),
         ] {
             let error = Span::parse(text).unwrap_err();

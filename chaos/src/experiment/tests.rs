@@ -1,11 +1,11 @@
-//! Files as people write them, right and wrong.
+//! Tests for parsing valid and invalid experiment files.
 
 use std::time::Duration;
 
 use super::*;
 use crate::inject::{Amount, Direction};
 
-/// What is wrong with a file of these actions.
+/// The validation errors for a file with these actions.
 fn problems(actions: &str) -> String {
     let text = format!("name: trial\nactions:\n{actions}");
     read("trial.yaml", &text).unwrap_err().to_string()
@@ -113,12 +113,15 @@ fn a_template_is_read_as_it_is_sent_and_as_it_is_printed() {
         .map(|text| read("x.json", &text).unwrap_or_else(|problems| panic!("{problems}")));
     assert_eq!(sent.actions["stop"].fault, printed.actions["stop"].fault);
     let wrong = r#"{"experimentTemplate": {"actions": {"stop": {"actionId": "aws:ecs:stop"}}}}"#;
-    let said = read("x.json", wrong).unwrap_err().to_string();
-    assert!(said.contains("there is no action aws:ecs:stop;"), "{said}");
+    let message = read("x.json", wrong).unwrap_err().to_string();
+    assert!(
+        message.contains("there is no action aws:ecs:stop;"),
+        "{message}"
+    );
 }
 
 #[test]
-fn what_a_template_narrows_down_is_never_widened() {
+fn unsupported_template_filters_are_rejected() {
     let text = r#"name: trial
 targets:
   some:
@@ -140,16 +143,16 @@ actions:
     targets: {Clusters: COUNT(2)}
     parameters: {drainagePercentage: 50}
 "#;
-    let said = read("trial.yaml", text).unwrap_err().to_string();
+    let message = read("trial.yaml", text).unwrap_err().to_string();
     for expected in [
-        "trial.yaml:5: some: resourceTags chooses",
-        "trial.yaml:9: stopConditions: aws:cloudwatch:alarm is not watched",
-        "trial.yaml:15: processName: nginx cannot be had",
-        "drainagePercentage says how many, and so do the targets",
+        "trial.yaml:5: some: resourceTags selects",
+        "trial.yaml:9: stopConditions: aws:cloudwatch:alarm is not supported",
+        "trial.yaml:15: processName: nginx is not supported",
+        "drainagePercentage conflicts with the amount in the targets",
     ] {
-        assert!(said.contains(expected), "{said}\nnot: {expected}");
+        assert!(message.contains(expected), "{message}\nnot: {expected}");
     }
-    assert_eq!(said.lines().count(), 4, "{said}");
+    assert_eq!(message.lines().count(), 4, "{message}");
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn every_mistake_is_named_with_its_line_and_what_helps() {
         ),
         (
             "  a: {actionId: cp:node-kill, targets: {nodes: leeder}}",
-            "trial.yaml:3: nodes: leeder names no member; did you mean leader?",
+            "trial.yaml:3: nodes: leeder is not a valid target; did you mean leader?",
         ),
         (
             "  a: {actionId: cp:node-kill, targets: {nodes: leader}, at: 10}",
@@ -183,7 +186,7 @@ fn every_mistake_is_named_with_its_line_and_what_helps() {
         ),
         (
             "  a: {actionId: cp:node-pause, targets: {nodes: leader}, duration: soon}",
-            "soon is no length of time",
+            "soon is not a valid duration",
         ),
         (
             "  a: {actionId: cp:link, targets: {nodes: leader}, parameters: {latancy: 5ms}}",
@@ -191,19 +194,19 @@ fn every_mistake_is_named_with_its_line_and_what_helps() {
         ),
         (
             "  a: {actionId: cp:link, targets: {nodes: leader}}",
-            "this changes nothing",
+            "the action would have no effect",
         ),
         (
             "  a: {actionId: cp:link, targets: {nodes: leader, from: followers}, parameters: {rateKbit: 500}}",
-            "rateKbit holds for all that a member sends",
+            "rateKbit applies to all outgoing traffic",
         ),
         (
             "  a: {actionId: cp:memory, targets: {nodes: leader}, parameters: {mib: 60}}",
-            "cp:memory has no parameter mib; there are: growthPercent, duration",
+            "cp:memory has no parameter mib; choose from: growthPercent, duration",
         ),
         (
             "  a: {actionId: cp:cpu, targets: {nodes: leader}, parameters: {percent: 400}}",
-            "400 is no whole number from 1 to 100",
+            "400 is not an integer from 1 to 100",
         ),
         (
             "  a: {actionId: cp:node-kill, targets: {nodes: leader}, startAfter: b}",
@@ -211,7 +214,7 @@ fn every_mistake_is_named_with_its_line_and_what_helps() {
         ),
         (
             "  a: {actionId: aws:fis:wait, startAfter: b}\n  b: {actionId: aws:fis:wait, startAfter: a}",
-            "waits for itself",
+            "there is a cycle among a, b",
         ),
         (
             "  a: {actionId: cp:node-kill, target: {nodes: leader}}",
@@ -220,23 +223,23 @@ fn every_mistake_is_named_with_its_line_and_what_helps() {
         ("  a: [1, 2", "trial.yaml:"),
     ];
     for (actions, expected) in wrong {
-        let said = problems(actions);
+        let message = problems(actions);
         assert!(
-            said.contains(expected),
-            "{actions}\nsaid: {said}\nnot:  {expected}"
+            message.contains(expected),
+            "{actions}\nsaid: {message}\nnot:  {expected}"
         );
     }
 }
 
 #[test]
 fn all_mistakes_are_told_at_once() {
-    let said = problems(
+    let message = problems(
         "  a: {actionId: nothing}\n  b: {actionId: cp:node-kill, targets: {nodes: leader}, at: x1}",
     );
-    let lines: Vec<&str> = said.lines().collect();
+    let lines: Vec<&str> = message.lines().collect();
     assert!(
         lines[0].starts_with("trial.yaml:3: ") && lines[1].starts_with("trial.yaml:4: "),
-        "{said}"
+        "{message}"
     );
 }
 
@@ -249,22 +252,22 @@ fn a_file_that_can_draw_nothing_is_refused() {
         let text = format!(
             "random: {{count: {count}, within: 9s}}\nactions:\n  a: {{actionId: cp:node-kill, targets: {{nodes: leader}}, weight: {weight}}}"
         );
-        let said = read("trial.yaml", &text).unwrap_err().to_string();
-        assert!(said.starts_with(expected), "{said}");
+        let message = read("trial.yaml", &text).unwrap_err().to_string();
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 
 #[test]
 fn mistakes_outside_of_the_actions_have_their_line_too() {
     let text = "name: trial\ncluster: {nodes: 12}\ncheck:\n  - I6 twins\n  - I6 twin\nactions:\n  a: {actionId: aws:fis:wait}";
-    let said = read("trial.yaml", text).unwrap_err().to_string();
-    let lines: Vec<&str> = said.lines().collect();
+    let message = read("trial.yaml", text).unwrap_err().to_string();
+    let lines: Vec<&str> = message.lines().collect();
     assert!(
         lines[0].starts_with("trial.yaml:2: cluster: 1 to 9 nodes"),
-        "{said}"
+        "{message}"
     );
     assert!(
-        lines[1].starts_with("trial.yaml:5: check: there is no promise \"I6 twin\""),
-        "{said}"
+        lines[1].starts_with("trial.yaml:5: check: there is no invariant \"I6 twin\""),
+        "{message}"
     );
 }

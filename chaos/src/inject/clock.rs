@@ -1,36 +1,42 @@
-//! Wall clocks that are off. The process reads its clock through a library that adds what stands in a file; monotonic time is left alone.
+//! Shifts a node's wall clock. The node runs with libfaketime, which reads the offset from a file. The monotonic clock is unaffected.
 
 use std::fs;
 use std::io;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::cluster::{Cluster, ClusterError, clock_environment, finish, while_};
+use crate::cluster::{Cluster, ClusterError, clock_environment, failed_to, finish};
 
-/// The library looks at the file once a second.
+/// How long a new offset takes to apply. libfaketime rereads the file once a second.
 const NOTICED_AFTER: Duration = Duration::from_millis(1_200);
 
-/// Asking takes some time.
+/// The allowed measurement error, because reading the shifted clock takes time.
 const TOLERANCE_MS: u64 = 1_000;
 
-/// Shifts a node's wall clock. Gives by how much it is to be off.
+/// Shifts a node's wall clock. Returns the expected absolute offset in milliseconds.
 pub(super) fn shift(cluster: &Cluster, node: &str, offset_s: i64) -> Result<u64, ClusterError> {
     let clock = cluster.machine(node)?.clock.clone();
     let clock = clock.ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::Unsupported,
-            "the cluster was started without clocks of its own",
+            "the cluster was started without --clocks",
         )
     });
     clock
         .and_then(|clock| fs::write(clock, format!("{offset_s:+}")))
-        .map_err(while_(format!("set the clock of {node}")))?;
+        .map_err(failed_to(format!("set the clock of {node}")))?;
     Ok(offset_s.unsigned_abs() * 1_000)
 }
 
-/// How far a node's clock is off; 0 if that is not what it was to be. A program that is started beside the node, with the same library and file, says what
-/// time it is: of the node's own answers the date is no proof, since a web server that sees its clock go back keeps the old date.
-pub(super) fn off(cluster: &Cluster, node: &str, wanted: u64) -> Result<u64, ClusterError> {
+/// Measures a node's absolute clock offset in milliseconds. Returns 0 if it does not match `wanted`.
+///
+/// This runs `date` with the node's library and offset file. The `Date` header of the node's responses is unreliable, because the
+/// HTTP server keeps its cached date when the clock goes back.
+pub(super) fn measured_offset(
+    cluster: &Cluster,
+    node: &str,
+    wanted: u64,
+) -> Result<u64, ClusterError> {
     sleep(NOTICED_AFTER);
     let process = cluster.member(node)?.process;
     let libraries =
@@ -42,7 +48,7 @@ pub(super) fn off(cluster: &Cluster, node: &str, wanted: u64) -> Result<u64, Clu
     ) else {
         return Ok(0);
     };
-    let asking = || while_(format!("ask what time it is on {node}"));
+    let asking = || failed_to(format!("read the clock of {node}"));
     let mut date = machine.command("date");
     date.arg("+%s%3N")
         .envs(clock_environment(clock).map_err(asking())?);
@@ -55,9 +61,9 @@ pub(super) fn off(cluster: &Cluster, node: &str, wanted: u64) -> Result<u64, Clu
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .as_millis();
-    let off = u64::try_from(ours.abs_diff(theirs)).unwrap_or(u64::MAX);
-    Ok(if off.abs_diff(wanted) <= TOLERANCE_MS {
-        off
+    let measured_offset = u64::try_from(ours.abs_diff(theirs)).unwrap_or(u64::MAX);
+    Ok(if measured_offset.abs_diff(wanted) <= TOLERANCE_MS {
+        measured_offset
     } else {
         0
     })

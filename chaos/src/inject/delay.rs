@@ -1,7 +1,7 @@
-//! A helper that holds packets back, for kernels that cannot: it is handed each one, and lets it go when its time has come, or never.
+//! A helper process that delays or drops packets through NFQUEUE when the kernel's netem cannot be used.
 //!
-//! It runs on the machine whose packets it holds, as a process of its own. Order is kept, since TCP takes a late segment for a lost one. When
-//! the helper dies, packets pass as if there was no rule.
+//! The helper runs on the affected machine. It preserves packet order, because TCP treats reordered segments as lost. If the
+//! helper dies, packets pass unchanged.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -16,33 +16,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Machine;
 
-/// What a delay is exact to.
+/// The polling interval, which limits the precision of a delay.
 const STEP: Duration = Duration::from_millis(1);
 
-/// How often it writes down what it did.
+/// How often the helper writes its counters to the report file.
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 
-/// A helper is there in milliseconds, but not on a machine that is busy.
+/// The helper normally starts in milliseconds, but takes much longer on a busy host.
 const START_LIMIT: Duration = Duration::from_secs(10);
 
-/// What is to become of packets.
+/// The helper's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delay {
-    /// The number of the queue that rules put them in.
+    /// The NFQUEUE number to which the firewall rules send packets.
     pub queue: u16,
-    /// Each is later by this.
+    /// The average delay of a packet.
     pub latency_ms: u64,
-    /// And by up to this, more or less.
+    /// The largest random deviation from the average delay, in either direction.
     pub jitter_ms: u64,
-    /// So many of a hundred never arrive.
+    /// The percentage of packets to drop.
     pub loss_percent: u32,
-    /// What lots are drawn from.
+    /// The seed for jitter and loss.
     pub seed: u64,
-    /// Where it says what it did.
+    /// The file to which the helper writes its counters.
     pub report: PathBuf,
 }
 
-/// What a helper has done so far.
+/// The numbers of packets that a helper has delayed and dropped.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Tally {
     pub(super) delayed: u64,
@@ -50,12 +50,12 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// What the helper wrote last, if there is one.
+    /// Reads the report file, if a helper has written it.
     pub(super) fn read(report: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(report).ok()?).ok()
     }
 
-    /// Whole or not at all.
+    /// Replaces the report file atomically.
     fn write(self, report: &Path) -> io::Result<()> {
         let draft = report.with_extension("draft");
         fs::write(&draft, serde_json::to_vec(&self)?)?;
@@ -63,7 +63,7 @@ impl Tally {
     }
 }
 
-/// Starts this program as a helper on a machine, and waits until it takes packets.
+/// Starts `quorate-chaos delay` on a machine and waits until it is ready to receive packets.
 pub(super) fn start_helper(machine: &Machine, delay: &Delay) -> io::Result<()> {
     let own = std::env::current_exe()?;
     let mut command = machine.command(&own.to_string_lossy());
@@ -90,41 +90,41 @@ pub(super) fn start_helper(machine: &Machine, delay: &Delay) -> io::Result<()> {
     while Tally::read(&delay.report).is_none() {
         if child.try_wait()?.is_some() || Instant::now() > deadline {
             return Err(io::Error::other(
-                "the helper that delays packets did not start; does this kernel know NFQUEUE?",
+                "the packet delay helper did not start; check that the kernel supports NFQUEUE",
             ));
         }
         sleep(STEP);
     }
-    // It ends by a signal, perhaps after us; until then somebody has to be ready to hear of its end.
+    // The helper runs until it is killed. Reap it in the background, so that it does not become a zombie.
     std::thread::spawn(move || child.wait());
     Ok(())
 }
 
-/// Holds back what comes into a queue, until the process is ended.
+/// The helper's main loop. Delays or drops queued packets until the process is killed.
 ///
 /// # Errors
-/// Where the kernel has no such queues, or does not let us.
+/// If the kernel does not support NFQUEUE or denies access to it.
 pub fn delay_packets(delay: &Delay) -> io::Result<()> {
     let mut queue = Queue::open()?;
     queue.bind(delay.queue)?;
-    // What is in a packet is nobody's business, and big ones are not to be cut up for us.
+    // The payload is not needed, and the kernel should not segment large packets for the queue.
     queue.set_copy_range(delay.queue, 0)?;
     queue.set_recv_gso(delay.queue, true)?;
     queue.set_nonblocking(true);
-    let mut lots = fastrand::Rng::with_seed(delay.seed);
+    let mut rng = fastrand::Rng::with_seed(delay.seed);
     let (mut held, mut tally) = (VecDeque::new(), Tally::default());
     let mut reported = Instant::now();
     tally.write(&delay.report)?;
     loop {
         match queue.recv() {
-            Ok(mut packet) if is_lost(delay.loss_percent, tally, held.len(), &mut lots) => {
+            Ok(mut packet) if is_lost(delay.loss_percent, tally, held.len(), &mut rng) => {
                 tally.lost += 1;
                 packet.set_verdict(Verdict::Drop);
                 queue.verdict(packet)?;
             }
             Ok(packet) => {
                 let earliest = held.back().map(|(due, _)| *due);
-                let due = Instant::now() + lateness(delay, &mut lots);
+                let due = Instant::now() + lateness(delay, &mut rng);
                 held.push_back((earliest.map_or(due, |earliest| due.max(earliest)), packet));
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => sleep(STEP),
@@ -145,17 +145,17 @@ pub fn delay_packets(delay: &Delay) -> io::Result<()> {
     }
 }
 
-/// Whether the next packet is lost, when so many are held. The first loss never comes later than the percentage says, so that a short fault on a quiet
-/// line is one, too.
-fn is_lost(percent: u32, tally: Tally, held: usize, lots: &mut fastrand::Rng) -> bool {
+/// Decides whether to drop the next packet. `held` is the number of packets being delayed. The first drop is forced after `100 /
+/// percent` packets, so that even a short fault on a quiet link has an effect.
+fn is_lost(percent: u32, tally: Tally, held: usize, rng: &mut fastrand::Rng) -> bool {
     let spared = tally.delayed + held as u64;
     let is_due = percent > 0 && tally.lost == 0 && spared * u64::from(percent) >= 100;
-    lots.u32(0..100) < percent || is_due
+    rng.u32(0..100) < percent || is_due
 }
 
-fn lateness(delay: &Delay, lots: &mut fastrand::Rng) -> Duration {
+fn lateness(delay: &Delay, rng: &mut fastrand::Rng) -> Duration {
     let least = delay.latency_ms.saturating_sub(delay.jitter_ms);
-    Duration::from_millis(lots.u64(least..=delay.latency_ms + delay.jitter_ms))
+    Duration::from_millis(rng.u64(least..=delay.latency_ms + delay.jitter_ms))
 }
 
 #[cfg(test)]
@@ -163,15 +163,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_packets_are_lost_as_were_asked_and_the_first_in_time() {
-        let mut lots = fastrand::Rng::with_seed(1);
+    fn loss_follows_the_percentage_and_the_first_drop_is_forced() {
+        let mut rng = fastrand::Rng::with_seed(1);
         let mut lost = |percent, delayed, lost| {
             let tally = Tally { delayed, lost };
-            let all = (0..10_000).filter(|_| is_lost(percent, tally, 0, &mut lots));
+            let all = (0..10_000).filter(|_| is_lost(percent, tally, 0, &mut rng));
             all.count()
         };
         assert!((400..600).contains(&lost(5, 19, 0)));
-        assert_eq!(lost(5, 20, 0), 10_000, "it is time for one");
+        assert_eq!(lost(5, 20, 0), 10_000, "the first drop is forced");
         assert!((400..600).contains(&lost(5, 20, 1)));
         assert_eq!((lost(0, 1_000, 0), lost(100, 0, 0)), (0, 10_000));
     }
@@ -186,9 +186,9 @@ mod tests {
             seed: 1,
             report: PathBuf::new(),
         };
-        let mut lots = fastrand::Rng::with_seed(delay.seed);
+        let mut rng = fastrand::Rng::with_seed(delay.seed);
         let late: Vec<_> = (0..1_000)
-            .map(|_| lateness(&delay, &mut lots).as_millis())
+            .map(|_| lateness(&delay, &mut rng).as_millis())
             .collect();
         assert_eq!(
             (late.iter().min(), late.iter().max()),
@@ -201,7 +201,7 @@ mod tests {
                     jitter_ms: 0,
                     ..delay
                 },
-                &mut lots
+                &mut rng
             ),
             Duration::ZERO
         );

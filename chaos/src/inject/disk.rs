@@ -1,4 +1,4 @@
-//! Disks that are full, slow, or fail to sync.
+//! Injects and measures disk faults: a full disk, slow writes, and failed or slow fsyncs.
 
 use std::fs;
 use std::io;
@@ -11,18 +11,19 @@ use std::time::{Duration, Instant};
 use rustix::fs::{CWD, FallocateFlags, Mode, OFlags, fallocate, major, minor, openat, statvfs};
 
 use super::limits;
-use crate::cluster::{Cluster, ClusterError, while_};
+use crate::cluster::{Cluster, ClusterError, failed_to};
 
-/// What is left when a disk is filled. A node writes it full within moments.
+/// The space left free when a disk is filled. A node uses it up almost immediately.
 const LEFT_BYTES: u64 = 64 << 10;
 
-/// In how many parts a slow disk is given what it may write in a second. Each is synced: what waits in memory counts for nobody.
+/// The number of writes in the speed test. Each write is synchronous, because the limit does not count writes to the page cache.
 const TRIAL_PARTS: u64 = 4;
 
-/// With the limit the trial takes a second, less what the kernel lets pass at the beginning of each part; without, some dozen milliseconds.
+/// The speed test must take at least this long. It takes a few dozen milliseconds without the limit. With the limit it takes a
+/// second, minus the burst that the kernel allows for each write.
 const SLOWED_MS: u64 = 300;
 
-/// A tracer has caught all threads of a process within milliseconds, but not on a machine that is busy.
+/// strace normally attaches to all threads in milliseconds, but takes much longer on a busy host.
 const ATTACH_LIMIT: Duration = Duration::from_secs(10);
 
 /// The file that fills a node's disk.
@@ -30,7 +31,7 @@ pub(super) fn ballast(cluster: &Cluster, node: &str) -> Result<PathBuf, ClusterE
     on_own_disk(cluster, node, "chaos-ballast")
 }
 
-/// The file that a slow disk is tried with.
+/// The file that the speed test writes.
 pub(super) fn probe(cluster: &Cluster, node: &str) -> Result<PathBuf, ClusterError> {
     on_own_disk(cluster, node, "chaos-probe")
 }
@@ -39,7 +40,7 @@ fn on_own_disk(cluster: &Cluster, node: &str, name: &str) -> Result<PathBuf, Clu
     let none = || {
         io::Error::new(
             io::ErrorKind::Unsupported,
-            "the cluster was started without disks of its own",
+            "the cluster was started without --disks",
         )
     };
     cluster
@@ -47,14 +48,14 @@ fn on_own_disk(cluster: &Cluster, node: &str, name: &str) -> Result<PathBuf, Clu
         .disk
         .as_ref()
         .ok_or_else(none)
-        .map_err(while_(format!("find the disk of {node}")))?;
+        .map_err(failed_to(format!("find the disk of {node}")))?;
     Ok(cluster
         .member(node)?
         .data_dir(cluster.directory())
         .join(name))
 }
 
-/// Leaves a node no room.
+/// Fills a node's disk with a ballast file.
 pub(super) fn fill(cluster: &Cluster, node: &str) -> Result<u64, ClusterError> {
     let path = cluster.machine(node)?.path(&ballast(cluster, node)?);
     let fill = || {
@@ -70,10 +71,11 @@ pub(super) fn fill(cluster: &Cluster, node: &str) -> Result<u64, ClusterError> {
     };
     fill()
         .map(|()| 0)
-        .map_err(while_(format!("fill the disk of {node}")))
+        .map_err(failed_to(format!("fill the disk of {node}")))
 }
 
-/// Whether a node's disk takes no more: tried by ourselves, since the node may have stopped at its first refusal.
+/// Returns 1 if a test write fails because the disk is full, otherwise 0. The node cannot show this itself, because it may have
+/// exited at its first failed write.
 pub(super) fn refuses(cluster: &Cluster, node: &str) -> Result<u64, ClusterError> {
     let path = cluster
         .machine(node)?
@@ -83,21 +85,23 @@ pub(super) fn refuses(cluster: &Cluster, node: &str) -> Result<u64, ClusterError
         &path,
         vec![0; 2 * usize::try_from(LEFT_BYTES).unwrap_or_default()],
     );
-    fs::remove_file(&path).map_err(while_(format!("remove the trial on the disk of {node}")))?;
+    fs::remove_file(&path).map_err(failed_to(format!(
+        "remove the test file on the disk of {node}"
+    )))?;
     Ok(u64::from(outcome.is_err_and(|error| {
         error.kind() == io::ErrorKind::StorageFull
     })))
 }
 
-/// Lets a node write no more than this a second.
+/// Limits a node's disk writes to `kib` KiB per second.
 pub(super) fn slow(cluster: &Cluster, id: u64, node: &str, kib: u64) -> Result<u64, ClusterError> {
     let top = cluster
         .machine(node)?
         .path(&cluster.member(node)?.data_dir(cluster.directory()));
     let device = fs::metadata(top)
-        .map_err(while_(format!("find the disk of {node}")))?
+        .map_err(failed_to(format!("find the disk of {node}")))?
         .dev();
-    limits::writing(
+    limits::write_rate(
         cluster,
         id,
         node,
@@ -107,7 +111,8 @@ pub(super) fn slow(cluster: &Cluster, id: u64, node: &str, kib: u64) -> Result<u
     Ok(kib)
 }
 
-/// How many milliseconds it takes to write under the same limit what should take a second; 0 if the limit does not hold.
+/// Runs the speed test, which writes one second's quota in the node's cgroup. Returns the milliseconds taken, or 0 if the write
+/// was not throttled.
 pub(super) fn time_to_write(
     cluster: &Cluster,
     id: u64,
@@ -130,7 +135,8 @@ pub(super) fn time_to_write(
         .arg(format!("count={TRIAL_PARTS}"))
         .args(["if=/dev/zero", "oflag=dsync"]);
     let begun = Instant::now();
-    crate::cluster::finish(&mut command).map_err(while_(format!("try the disk of {node}")))?;
+    crate::cluster::finish(&mut command)
+        .map_err(failed_to(format!("measure the disk speed of {node}")))?;
     let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
     Ok(if took_ms < SLOWED_MS { 0 } else { took_ms })
 }
@@ -140,9 +146,9 @@ pub(super) fn inject_into_syncs(
     cluster: &Cluster,
     node: &str,
     injection: &str,
-    told_of: &Path,
+    helper_file: &Path,
 ) -> Result<u64, ClusterError> {
-    let doing = || while_(format!("inject {injection} into the syncs of {node}"));
+    let doing = || failed_to(format!("inject {injection} into the syncs of {node}"));
     let process = cluster
         .member(node)?
         .process
@@ -157,7 +163,7 @@ pub(super) fn inject_into_syncs(
             &format!("inject=fsync,fdatasync:{injection}"),
             "-o",
         ])
-        .arg(told_of);
+        .arg(helper_file);
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     command
         .args(["-p", &process.to_string()])
@@ -173,7 +179,7 @@ pub(super) fn inject_into_syncs(
     while !is_traced() {
         if tracer.try_wait().map_err(doing())?.is_some() || Instant::now() > deadline {
             return Err(doing()(io::Error::other(
-                "strace could not attach; is tracing allowed here?",
+                "strace could not attach; check that ptrace is permitted on this host",
             )));
         }
         sleep(Duration::from_millis(5));
@@ -182,9 +188,9 @@ pub(super) fn inject_into_syncs(
     Ok(0)
 }
 
-/// How many syncs the tracer has failed or delayed.
-pub(super) fn injected_syncs(told_of: &Path) -> u64 {
-    let text = fs::read_to_string(told_of).unwrap_or_default();
+/// Counts the fsyncs that strace has failed or delayed.
+pub(super) fn injected_syncs(helper_file: &Path) -> u64 {
+    let text = fs::read_to_string(helper_file).unwrap_or_default();
     text.lines()
         .filter(|line| line.contains("(INJECTED)") || line.contains("(DELAYED)"))
         .count() as u64

@@ -1,4 +1,4 @@
-//! What this machine lets us do, found by trying it where nobody is hurt.
+//! Detects which faults can be injected on this host, using harmless trial commands.
 
 use std::process::Command;
 
@@ -7,25 +7,25 @@ use serde::Serialize;
 use super::{limits, network};
 use crate::cluster::{faketime, finish};
 
-/// One way to inject something, and whether it works here.
+/// A fault injection mechanism and its availability on this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Backend {
-    /// What it injects.
+    /// The faults that the mechanism injects.
     pub faults: &'static str,
-    /// By what.
+    /// The name of the mechanism.
     pub by: &'static str,
-    /// Nothing if it works, else why not and what would help.
+    /// Why the mechanism is unavailable and how to fix that. `None` if it works.
     pub missing: Option<String>,
 }
 
-/// Tries every back end.
+/// Tests every backend.
 #[must_use]
 pub fn examine() -> Vec<Backend> {
     let root = (!rustix::process::geteuid().is_root())
-        .then(|| "only root may do this; run it with sudo".to_owned());
+        .then(|| "these faults need root; run the command with sudo".to_owned());
     let as_root = |trial: &dyn Fn() -> Option<String>| root.clone().or_else(trial);
     let namespaces = as_root(&|| {
-        tried(
+        try_command(
             &[
                 "unshare", "--net", "--mount", "ip", "link", "add", "br0", "type", "bridge",
             ],
@@ -34,19 +34,19 @@ pub fn examine() -> Vec<Backend> {
     });
     let in_network = |words: &[&str], package: &str| {
         let words = [&["unshare", "--net"], words].concat();
-        namespaces.clone().or_else(|| tried(&words, package))
+        namespaces.clone().or_else(|| try_command(&words, package))
     };
     let delay = examine_delay(in_network);
     let disks = namespaces
         .clone()
-        .or_else(|| tried(&["losetup", "--find"], "util-linux"))
-        .or_else(|| tried(&["mkfs.ext4", "-V"], "e2fsprogs"));
+        .or_else(|| try_command(&["losetup", "--find"], "util-linux"))
+        .or_else(|| try_command(&["mkfs.ext4", "-V"], "e2fsprogs"));
     let mut all = vec![
         backend("kill, pause, stop, upgrade", "signals", None),
         backend("stopped tasks, leadership", "the API", None),
         backend(
             "drained instances",
-            "the API, which knows them by their machines",
+            "the API, with a separate address for each instance",
             namespaces.clone(),
         ),
         backend(
@@ -59,15 +59,17 @@ pub fn examine() -> Vec<Backend> {
         backend(
             "full disk, slow disk, power cut",
             "ext4 on a loop device",
-            disks.or_else(|| tried(&["perl", "-e", "1"], "perl")),
+            disks.or_else(|| try_command(&["perl", "-e", "1"], "perl")),
         ),
         examine_strace(),
         backend(
             "wall clock",
-            "libfaketime, on a machine of the node's own",
+            "libfaketime, with a separate machine for each node",
             namespaces.or_else(|| {
                 let missing = faketime().is_none();
-                missing.then(|| "libfaketime is not installed (Debian: faketime)".to_owned())
+                missing.then(|| {
+                    "libfaketime is not installed; install the Debian package faketime".to_owned()
+                })
             }),
         ),
     ];
@@ -114,7 +116,7 @@ fn examine_delay(in_network: impl Fn(&[&str], &str) -> Option<String>) -> Backen
         if netem {
             "netem"
         } else {
-            "packets queued to a helper (no netem here)"
+            "an NFQUEUE helper (netem is unavailable)"
         },
         delay,
     )
@@ -139,7 +141,7 @@ fn examine_strace() -> Backend {
     backend(
         "I/O errors, slow fsync",
         "strace",
-        tried(
+        try_command(
             &[
                 "strace",
                 "-e",
@@ -153,8 +155,8 @@ fn examine_strace() -> Backend {
     )
 }
 
-/// Why these words cannot be run; nothing if they can.
-fn tried(words: &[&str], package: &str) -> Option<String> {
+/// Runs a trial command. Returns why it failed, or `None` if it succeeded.
+fn try_command(words: &[&str], package: &str) -> Option<String> {
     let error = finish(
         Command::new(words[0])
             .args(&words[1..])
@@ -162,7 +164,9 @@ fn tried(words: &[&str], package: &str) -> Option<String> {
     )
     .err()?;
     if error.kind() == std::io::ErrorKind::NotFound || error.to_string().contains("No such file") {
-        return Some(format!("not installed (Debian: {package})"));
+        return Some(format!(
+            "a required program is missing; on Debian, install {package}"
+        ));
     }
     Some(error.to_string())
 }

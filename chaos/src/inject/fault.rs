@@ -1,4 +1,4 @@
-//! What can be done to members, with every value settled. How it is done is the injectors' matter.
+//! The kinds of faults and their parameters. This module only describes faults, and [`super::Injector`] injects them.
 
 use std::fmt;
 
@@ -6,49 +6,50 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Role;
 
-/// With such a loss connections break down, and a node behind them is as good as gone.
-const LOST_LINE_PERCENT: u32 = 50;
+/// At this packet loss connections break down, so the node counts as unavailable.
+const UNUSABLE_LOSS_PERCENT: u32 = 50;
 
-/// A line that makes answers as late as this takes its node out of elections: by default heartbeats follow each other, and are given up, after 100 ms, and
-/// votes little later.
-const LOST_LINE_MS: u64 = 100;
+/// At this latency a node cannot take part in elections. By default, the heartbeat interval and timeout are 100 ms, and votes
+/// time out soon after.
+const UNUSABLE_LATENCY_MS: u64 = 100;
 /// The slowest fsync with which a node must still serve.
 const FSYNC_SERVED_MS: u64 = 150;
 
-/// Ten heartbeats a second to four others, and what answers them, take as much, without a single entry.
-const LOST_LINE_KBIT: u64 = 100;
+/// Below this bandwidth a node counts as unavailable. Ten heartbeats a second to four peers, with their responses, need this much
+/// without any log entries.
+const UNUSABLE_RATE_KBIT: u64 = 100;
 
-/// The kernel lets a process have its part of each 100 ms at once, and then stops it: with less than this for over 90 ms, so that any work makes it answer
-/// as late as [`LOST_LINE_MS`].
+/// Below this CPU share a node counts as unavailable. The kernel grants the quota once per 100 ms, so the process would stall for
+/// over 90 ms and respond about as late as [`UNUSABLE_LATENCY_MS`].
 const LEAST_CPU_PERCENT: u32 = 10;
 
-/// Which packets of a partition get lost, as seen from the members that are cut off.
+/// Which packets a partition drops, from the point of view of its targets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Direction {
-    /// What they send and what is sent to them.
+    /// Incoming and outgoing packets.
     #[default]
     Both,
-    /// What is sent to them.
+    /// Incoming packets.
     In,
-    /// What they send.
+    /// Outgoing packets.
     Out,
 }
 
-/// How many of some things.
+/// How many members, tasks or processes to select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Amount {
-    /// All there are.
+    /// All candidates.
     All,
-    /// So many.
+    /// A fixed number.
     Count(u32),
-    /// So many of a hundred, rounded up.
+    /// A percentage of the candidates, rounded up.
     Percent(u32),
 }
 
 impl Amount {
-    /// How many that is of `total`; possibly more than there are.
+    /// The number to select from `total` candidates. A fixed count may exceed `total`.
     #[must_use]
     pub fn of(self, total: usize) -> usize {
         match self {
@@ -69,7 +70,7 @@ impl fmt::Display for Amount {
     }
 }
 
-/// A fault with its values.
+/// A fault with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "kind",
@@ -77,83 +78,84 @@ impl fmt::Display for Amount {
     rename_all_fields = "camelCase"
 )]
 pub enum Fault {
-    /// The process ends at once, and starts again when the fault is over.
+    /// Kills the process with SIGKILL, and restarts it when the fault ends.
     Kill,
-    /// An agent ends at once together with all its tasks, as if its machine had lost power.
+    /// Kills an agent and all its tasks, as if its machine had lost power.
     KillMachine,
-    /// The process is asked to end, and starts again when the fault is over.
+    /// Stops the process gracefully, and restarts it when the fault ends.
     Stop,
-    /// The process does nothing, while its connections stay open.
+    /// Pauses the process. Its connections stay open.
     Pause,
-    /// The process stops in good order and starts again from another program.
+    /// Stops the process gracefully and restarts it with another binary.
     Upgrade,
-    /// The process has this part of one processor.
+    /// Limits the process's CPU time.
     Cpu {
-        /// From 1.
+        /// The percentage of one CPU, at least 1.
         percent: u32,
     },
-    /// The process has hardly room for more memory than it uses now.
+    /// Limits how much more memory the process can use.
     Memory {
-        /// So much more, in parts of a hundred of what it has for itself when the fault begins. Caches of files that it writes count.
+        /// The allowed growth, as a percentage of the process's anonymous memory when the fault begins. The page cache of files
+        /// that it writes counts as growth.
         growth_percent: u32,
     },
-    /// Packets between these members and others are lost.
+    /// Drops all packets between the targets and other members.
     Partition {
-        /// Which of them.
+        /// The direction in which packets are dropped.
         direction: Direction,
     },
-    /// Packets that these members send are late, lost, or squeezed.
+    /// Delays, drops or rate-limits the targets' outgoing packets.
     Link {
-        /// Each is later by this.
+        /// The average delay of a packet.
         latency_ms: u64,
-        /// And by up to this, more or less.
+        /// The largest random deviation from the average delay, in either direction.
         jitter_ms: u64,
-        /// So many of a hundred never arrive.
+        /// The percentage of packets to drop.
         loss_percent: u32,
-        /// As much as the line carries; 0 is no limit.
+        /// The bandwidth limit in kbit/s, or 0 for no limit.
         rate_kbit: u64,
     },
-    /// The wall clock is off.
+    /// Shifts the wall clock.
     Clock {
-        /// Ahead, or behind if negative.
+        /// The offset in seconds. A negative offset sets the clock back.
         offset_s: i64,
     },
-    /// There is no room on the disk.
+    /// Fills the disk.
     DiskFull,
-    /// The disk writes slowly.
+    /// Limits the disk's write speed.
     DiskSlow {
-        /// This much a second.
+        /// The write limit.
         kib_per_second: u64,
     },
-    /// Syncing files fails.
+    /// Makes every fsync fail.
     DiskErrors,
-    /// Every fsync takes longer.
+    /// Delays every fsync.
     FsyncDelay {
-        /// By this much.
+        /// The added delay.
         delay_ms: u64,
     },
-    /// The machine loses power: what was not synced is gone.
+    /// Cuts the machine's power, losing writes that were not fsynced.
     PowerCut,
-    /// The leader hands over to another node.
+    /// Transfers leadership to the target node.
     TransferLeader,
-    /// Tasks are stopped by the API.
+    /// Stops tasks through the API.
     StopTasks {
-        /// Of those that run.
+        /// How many of the running tasks to stop.
         amount: Amount,
     },
-    /// Processes of tasks are killed.
+    /// Kills task processes.
     KillTasks {
-        /// Of those that run on each agent.
+        /// How many task processes to kill on each agent.
         amount: Amount,
     },
-    /// Instances are drained, and take tasks again when the fault is over.
+    /// Drains instances, and reactivates them when the fault ends.
     Drain,
-    /// Nothing; others start after it.
+    /// Injects nothing. Other actions can be scheduled after it.
     Wait,
 }
 
 impl Fault {
-    /// Whether a node that it is done to cannot be counted on while it lasts.
+    /// Whether a node with this fault cannot be counted towards the quorum.
     #[must_use]
     pub fn takes_node_away(&self) -> bool {
         match self {
@@ -167,7 +169,7 @@ impl Fault {
             | Self::DiskSlow { .. }
             | Self::DiskErrors
             | Self::PowerCut => true,
-            // The kernel may kill who wants more than it gets.
+            // The kernel may kill a process that exceeds its memory limit.
             Self::Memory { .. } => true,
             Self::Link {
                 latency_ms,
@@ -175,9 +177,9 @@ impl Fault {
                 loss_percent,
                 rate_kbit,
             } => {
-                *loss_percent >= LOST_LINE_PERCENT
-                    || latency_ms.saturating_add(*jitter_ms) >= LOST_LINE_MS
-                    || (1..LOST_LINE_KBIT).contains(rate_kbit)
+                *loss_percent >= UNUSABLE_LOSS_PERCENT
+                    || latency_ms.saturating_add(*jitter_ms) >= UNUSABLE_LATENCY_MS
+                    || (1..UNUSABLE_RATE_KBIT).contains(rate_kbit)
             }
             Self::FsyncDelay { delay_ms } => *delay_ms > FSYNC_SERVED_MS,
             Self::Cpu { percent } => *percent < LEAST_CPU_PERCENT,
@@ -190,8 +192,8 @@ impl Fault {
         }
     }
 
-    /// The only kind of member that it can be done to, if there is one: agents have no disk and no clock of their own and never lead, and
-    /// nodes run no tasks.
+    /// The role that targets must have, if the fault is restricted to one. Only nodes have their own disks and clocks and can
+    /// lead. Only agents run tasks.
     #[must_use]
     pub fn only(&self) -> Option<Role> {
         match self {
@@ -216,12 +218,12 @@ impl Fault {
         }
     }
 
-    /// What a cluster must have been started with for it.
+    /// The cluster features that the fault requires.
     #[must_use]
     pub fn needs(&self) -> Needs {
         let none = Needs::default();
         match self {
-            // Limits need no machine, but root, who gives each member one.
+            // CPU and memory limits need only root, but a cluster that root starts has machines anyway.
             Self::Partition { .. }
             | Self::Link { .. }
             | Self::Drain
@@ -255,7 +257,7 @@ impl Fault {
     }
 }
 
-/// What faults need of a cluster.
+/// The cluster features that one or more faults require.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// A machine for each member.
@@ -267,7 +269,7 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// What is needed for both.
+    /// The union of two sets of requirements.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -286,19 +288,19 @@ impl fmt::Display for Fault {
             Self::Stop => f.write_str("stop"),
             Self::Pause => f.write_str("pause"),
             Self::Upgrade => f.write_str("upgrade"),
-            Self::Cpu { percent } => write!(f, "{percent} % of a processor"),
+            Self::Cpu { percent } => write!(f, "CPU limited to {percent} %"),
             Self::Memory { growth_percent } => {
-                write!(f, "room for {growth_percent} % more memory")
+                write!(f, "memory growth limited to {growth_percent} %")
             }
             Self::Partition {
                 direction: Direction::Both,
-            } => f.write_str("cut off"),
+            } => f.write_str("partitioned"),
             Self::Partition {
                 direction: Direction::In,
-            } => f.write_str("hears nothing"),
+            } => f.write_str("incoming packets dropped"),
             Self::Partition {
                 direction: Direction::Out,
-            } => f.write_str("is not heard"),
+            } => f.write_str("outgoing packets dropped"),
             Self::Link {
                 latency_ms,
                 jitter_ms,
@@ -307,7 +309,7 @@ impl fmt::Display for Fault {
             } => {
                 write!(
                     f,
-                    "packets {latency_ms} ± {jitter_ms} ms late, {loss_percent} % lost"
+                    "latency {latency_ms} ± {jitter_ms} ms, {loss_percent} % packet loss"
                 )?;
                 if *rate_kbit > 0 {
                     write!(f, ", {rate_kbit} kbit/s")?;
@@ -317,10 +319,10 @@ impl fmt::Display for Fault {
             Self::Clock { offset_s } => write!(f, "clock {offset_s:+} s"),
             Self::DiskFull => f.write_str("disk full"),
             Self::DiskSlow { kib_per_second } => write!(f, "disk writes {kib_per_second} KiB/s"),
-            Self::DiskErrors => f.write_str("syncing fails"),
+            Self::DiskErrors => f.write_str("fsync fails"),
             Self::FsyncDelay { delay_ms } => write!(f, "fsync {delay_ms} ms slower"),
             Self::PowerCut => f.write_str("power cut"),
-            Self::TransferLeader => f.write_str("leader hands over"),
+            Self::TransferLeader => f.write_str("leadership transfer"),
             Self::StopTasks { amount } => write!(f, "{amount} of the tasks stopped"),
             Self::KillTasks { amount } => write!(f, "{amount} of the task processes killed"),
             Self::Drain => f.write_str("drained"),

@@ -1,4 +1,5 @@
-//! What has to be undone, written down before it is done. Whoever reads it, and be it after a `kill -9` of the tool, can put all back.
+//! A write-ahead journal of active faults. A fault's undo steps are saved before it is injected, so another process can undo it
+//! even after the tool is killed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -13,19 +14,19 @@ use super::undo::Undo;
 const JOURNAL: &str = "faults.jsonl";
 const LOCK: &str = "faults.lock";
 
-/// The guard reads the journal several times a second. A longer one is begun anew as soon as nothing in it is open.
+/// A journal longer than this is compacted once no fault is active, because the guard process reads it several times a second.
 const LENGTH_MAX: u64 = 64 << 10;
 
-/// A fault that is underway, or was when its injector died.
+/// The journal entry of a fault that has not been undone yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
-    /// Which one; counts up within a cluster.
+    /// The fault's id, which increases within a cluster.
     pub id: u64,
-    /// The action's name, for people.
+    /// The action's name, for messages.
     pub name: String,
-    /// When it is over at the latest, in milliseconds since the machine started.
+    /// The deadline after which the guard process undoes the fault, in milliseconds since boot.
     pub until_ms: u64,
-    /// What puts all back, in this order. Doing any of it twice does no harm.
+    /// The steps that undo the fault, in order. Each step is idempotent.
     pub undo: Vec<Undo>,
 }
 
@@ -36,7 +37,7 @@ enum Line {
     Closed(u64),
 }
 
-/// The journal of one cluster. Several processes may use it; what they do to a cluster they do one after the other.
+/// The fault journal of one cluster. Processes that share it take turns through [`Journal::lock`].
 #[derive(Clone, Debug)]
 pub struct Journal {
     directory: PathBuf,
@@ -51,20 +52,20 @@ impl Journal {
         }
     }
 
-    /// Nobody else injects or undoes anything until this is dropped, or its process ends in any way.
+    /// Takes the exclusive lock for injecting and undoing faults. The lock is released when the file is dropped or the process exits.
     ///
     /// # Errors
-    /// Where the file cannot be made.
+    /// If the lock file cannot be created or locked.
     pub fn lock(&self) -> io::Result<File> {
         let lock = File::create(self.directory.join(LOCK))?;
         lock.lock()?;
         Ok(lock)
     }
 
-    /// The number of a fault that is to be opened.
+    /// The id for the next fault.
     ///
     /// # Errors
-    /// Where the journal cannot be read.
+    /// If the journal cannot be read.
     pub fn next_id(&self) -> io::Result<u64> {
         let lines = self.lines()?;
         let ids = lines.iter().map(|line| match line {
@@ -74,23 +75,23 @@ impl Journal {
         Ok(ids.max().map_or(1, |last| last + 1))
     }
 
-    /// Writes down what will have to be undone. When this returns, it is on the disk.
+    /// Appends a fault's entry and fsyncs the journal.
     ///
     /// # Errors
-    /// Where it cannot be written; then nothing must be done.
+    /// If the entry cannot be written. The caller must then not inject the fault.
     pub fn open(&self, open: &Open) -> io::Result<()> {
         self.append(&Line::Open(open.clone()))
     }
 
-    /// Writes down that a fault is undone. Whoever does it holds the lock.
+    /// Records that a fault has been undone. The caller must hold the lock.
     ///
     /// # Errors
-    /// Where it cannot be written.
+    /// If the journal cannot be written.
     pub fn close(&self, id: u64) -> io::Result<()> {
         self.append(&Line::Closed(id))?;
         let path = self.directory.join(JOURNAL);
         if fs::metadata(&path)?.len() > LENGTH_MAX && self.still_open()?.is_empty() {
-            // One line is enough to say how far the numbers are.
+            // Keep one line, so that ids continue from the highest id used.
             let last = Line::Closed(self.next_id()? - 1);
             let draft = path.with_extension("draft");
             fs::write(&draft, line(&last)?)?;
@@ -99,10 +100,10 @@ impl Journal {
         Ok(())
     }
 
-    /// All that is not undone yet, the oldest first.
+    /// The faults that have not been undone, oldest first.
     ///
     /// # Errors
-    /// Where the journal cannot be read.
+    /// If the journal cannot be read.
     pub fn still_open(&self) -> io::Result<Vec<Open>> {
         let mut open = BTreeMap::new();
         for line in self.lines()? {
@@ -122,26 +123,28 @@ impl Journal {
             .open(self.directory.join(JOURNAL))?;
         let mut before = Vec::new();
         file.read_to_end(&mut before)?;
-        // Somebody died while it wrote the last line. What is written behind that would be no line either.
-        let whole = before.iter().rposition(|byte| *byte == b'\n');
-        let whole = whole.map_or(0, |end| end + 1);
-        if whole < before.len() {
-            file.set_len(whole as u64)?;
+        // Truncate any partial line that a killed writer left. It would corrupt the line appended after it.
+        let complete = before.iter().rposition(|byte| *byte == b'\n');
+        let complete = complete.map_or(0, |end| end + 1);
+        if complete < before.len() {
+            file.set_len(complete as u64)?;
         }
         file.write_all(&line(what)?)?;
         file.sync_data()
     }
 
-    /// A last line without an end was never acted upon.
+    /// Reads all complete lines. A partial last line is ignored, because its writer died before acting on it.
     fn lines(&self) -> io::Result<Vec<Line>> {
         let text = match fs::read_to_string(self.directory.join(JOURNAL)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             text => text?,
         };
-        let whole = text
+        let complete = text
             .split_inclusive('\n')
             .filter(|line| line.ends_with('\n'));
-        whole.map(|line| Ok(serde_json::from_str(line)?)).collect()
+        complete
+            .map(|line| Ok(serde_json::from_str(line)?))
+            .collect()
     }
 }
 
@@ -151,7 +154,7 @@ fn line(what: &Line) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// The time since the machine started: the same for all processes, and no clock that anybody sets.
+/// The time since boot. It is the same for all processes and is unaffected by changes to the wall clock.
 #[must_use]
 pub fn uptime() -> Duration {
     let text = fs::read_to_string("/proc/uptime").unwrap_or_default();
@@ -178,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_journal_begins_anew_when_nothing_is_open_and_counts_on() {
+    fn compaction_keeps_open_faults_and_the_next_id() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::of(folder.path());
         let long = Open {
@@ -207,7 +210,7 @@ mod tests {
         journal.close(2).unwrap();
         assert_eq!(journal.still_open().unwrap(), [fault(1), fault(3)]);
         assert_eq!(journal.next_id().unwrap(), 4);
-        // The tool died while it wrote.
+        // Simulate a tool that was killed in the middle of a write.
         let mut file = OpenOptions::new()
             .append(true)
             .open(folder.path().join(JOURNAL))

@@ -1,4 +1,4 @@
-//! Processes that get less than they want: a cgroup of their own, version 1 or 2, for as long as the fault lasts.
+//! Limits a member's CPU, memory or disk bandwidth by moving it into a temporary cgroup. Supports cgroup versions 1 and 2.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, ClusterError, while_};
+use crate::cluster::{Cluster, ClusterError, failed_to};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
 /// The controllers that faults use, by their names in version 1.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "blkio"];
 
-/// What can be limited: by which controller and file in version 1, and by which controller in version 2.
+/// For each kind of limit: its label in `doctor`, its version 1 controller and file, and its version 2 controller.
 const KINDS: [(&str, &str, &str, &str); 3] = [
     ("little processor", "cpu", "cpu.cfs_quota_us", "cpu"),
     ("little memory", "memory", "memory.limit_in_bytes", "memory"),
@@ -28,25 +28,25 @@ const KINDS: [(&str, &str, &str, &str); 3] = [
     ),
 ];
 
-/// In which time a limited process gets its part.
+/// The period to which a CPU quota applies.
 const PERIOD_US: u64 = 100_000;
 
-/// Less would not be felt as such: each processor is handed a piece of 256 KiB at a time.
+/// The smallest memory limit. A smaller limit would be imprecise, because the kernel charges memory in batches of 256 KiB per CPU.
 const ROOM_MIN_KIB: u64 = 512;
 
-/// The kernel lets go of a group some time after the last process has left it.
+/// Removal is retried, because a cgroup stays busy for a moment after its last process has left.
 const REMOVE_TRIES: usize = 50;
 
-/// A cgroup that a fault makes: one directory in version 2, one for each controller in version 1.
+/// A temporary cgroup. It is one directory in version 2, and one directory per controller in version 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     name: String,
-    /// Where the process was before, and goes back to.
+    /// The process's original cgroup for each controller. The process returns there when the limit is lifted.
     homes: BTreeMap<String, PathBuf>,
 }
 
 impl Group {
-    /// The group that a member is to get by this fault.
+    /// Describes the cgroup for fault `id` on a member, without creating it.
     pub(super) fn of(cluster: &Cluster, id: u64, member: &str) -> Result<Self, ClusterError> {
         let process = cluster.member(member)?.process;
         let text = process
@@ -58,7 +58,7 @@ impl Group {
         })
     }
 
-    /// A group whose processes get the CPU as with systemd's `CPUWeight=`. All of them return to the caller's own cgroup.
+    /// Moves `processes` into a new cgroup with a CPU weight, like systemd's `CPUWeight=`. [`Group::free`] moves them to the caller's cgroup.
     ///
     /// # Errors
     /// If the cgroup cannot be made, or a process cannot be moved.
@@ -77,7 +77,8 @@ impl Group {
         Ok(group)
     }
 
-    /// Lets everybody go back and removes it. What cannot be removed, because tasks of an agent have groups below it, limits nobody.
+    /// Lifts the limits, moves the processes back and removes the cgroup. If an agent's tasks have child cgroups in it, the
+    /// cgroup remains without limits.
     pub fn free(&self) {
         for (controller, home) in &self.homes {
             let group = Path::new(ROOT).join(controller).join(&self.name);
@@ -88,14 +89,14 @@ impl Group {
                 ("memory.max", "max"),
             ] {
                 if group.join(file).exists() {
-                    // Removing the group, below, is what counts.
+                    // A failure is harmless if the cgroup is removed below.
                     let _ = fs::write(group.join(file), unlimited);
                 }
             }
             for _ in 0..REMOVE_TRIES {
                 let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
                 for process in members.lines() {
-                    // It may have ended since we looked.
+                    // The process may already have exited.
                     let _ = fs::write(home.join("cgroup.procs"), process);
                 }
                 if !group.exists() || fs::remove_dir(&group).is_ok() {
@@ -106,10 +107,10 @@ impl Group {
         }
     }
 
-    /// Makes it for one controller, sets a limit, and puts the member into it.
+    /// Creates the cgroup for one controller, sets a limit, and moves the process into it.
     fn limit(&self, controller: &str, file: &str, value: &str, process: i32) -> io::Result<()> {
         if is_v2() {
-            // Where it is not on already and cannot be switched on, writing the limit says so.
+            // If the controller cannot be enabled, writing the limit below reports the error.
             let _ = fs::write(
                 Path::new(ROOT).join("cgroup.subtree_control"),
                 format!("+{controller}"),
@@ -128,7 +129,7 @@ impl Group {
     }
 }
 
-/// Each kind of limit, and why it cannot be set here and what would help; nothing if it can.
+/// Checks each kind of limit. Returns its label and, if it is unavailable, the reason and a remedy.
 pub(super) fn examine() -> [(&'static str, Option<String>); 3] {
     KINDS.map(|(faults, v1, file, v2)| {
         let missing = if is_v2() {
@@ -145,12 +146,12 @@ fn missing_v1(root: &Path, controller: &str, file: &str) -> Option<String> {
     let at = group.display();
     if !group.join("cgroup.procs").exists() {
         return Some(format!(
-            "cgroups of version 1 are used here, and {controller} is not mounted: mkdir -p {at} && mount -t cgroup -o {controller} {controller} {at}; if it is busy, boot with systemd.unified_cgroup_hierarchy=1, for version 2"
+            "the cgroup v1 controller {controller} is not mounted; run `mkdir -p {at} && mount -t cgroup -o {controller} {controller} {at}`. If the controller is busy, boot with systemd.unified_cgroup_hierarchy=1 to use cgroup v2"
         ));
     }
     if !group.join(file).exists() {
         return Some(format!(
-            "cgroups of version 1 are used here, and their {controller} has no {file}; boot with systemd.unified_cgroup_hierarchy=1, for version 2, or another kernel"
+            "the cgroup v1 controller {controller} has no {file}; boot with systemd.unified_cgroup_hierarchy=1 to use cgroup v2, or use another kernel"
         ));
     }
     read_only(&group.join(file))
@@ -161,7 +162,7 @@ fn missing_v2(root: &Path, controller: &str) -> Option<String> {
     let all = fs::read_to_string(&there).unwrap_or_default();
     if !all.split_whitespace().any(|one| one == controller) {
         return Some(format!(
-            "{controller} is not in {}: version 1 may hold it, or the kernel was told to do without (cgroup_disable)",
+            "{controller} is not in {}; check whether cgroup v1 is using it or the kernel parameter cgroup_disable turns it off",
             there.display()
         ));
     }
@@ -172,11 +173,11 @@ fn read_only(file: &Path) -> Option<String> {
     let error = fs::OpenOptions::new().write(true).open(file).err()?;
     let file = file.display();
     Some(format!(
-        "{file}: {error}; a container needs cgroups that it may write to (docker run --privileged)"
+        "cannot write to {file}: {error}; in a container, make cgroups writable with `docker run --privileged`"
     ))
 }
 
-/// Which groups a process is in, from what the kernel says about it.
+/// Parses `/proc/PID/cgroup` into the process's cgroup directory for each controller.
 fn homes(text: &str, is_v2: bool) -> BTreeMap<String, PathBuf> {
     let mut homes = BTreeMap::new();
     for line in text.lines() {
@@ -202,12 +203,12 @@ fn homes(text: &str, is_v2: bool) -> BTreeMap<String, PathBuf> {
     homes
 }
 
-/// Whether the system has one hierarchy for all controllers.
+/// Whether the host uses cgroup version 2.
 pub(super) fn is_v2() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
-/// Lets a member have a part of one processor.
+/// Limits a member to a percentage of one CPU.
 pub(super) fn cpu(
     cluster: &Cluster,
     id: u64,
@@ -223,8 +224,8 @@ pub(super) fn cpu(
     limit(cluster, id, member, ["cpu", file, &value])
 }
 
-/// Leaves a member room for so much more memory than it has for itself. What a process has already counts where it took it, so that a limit holds
-/// for what it takes from now on. Gives how many KiB that is.
+/// Limits a member's memory growth to a percentage of its anonymous memory, and returns the limit in KiB. Existing memory stays
+/// charged to the original cgroup, so the limit applies only to new allocations.
 pub(super) fn memory(
     cluster: &Cluster,
     id: u64,
@@ -234,8 +235,8 @@ pub(super) fn memory(
     let process = cluster.member(member)?.process;
     let status = process
         .and_then(|process| fs::read_to_string(format!("/proc/{}/status", process.pid)).ok());
-    let own_kib = own_kib(&status.unwrap_or_default());
-    let room_kib = (own_kib * u64::from(growth_percent) / 100).max(ROOM_MIN_KIB);
+    let anonymous_kib = anonymous_kib(&status.unwrap_or_default());
+    let room_kib = (anonymous_kib * u64::from(growth_percent) / 100).max(ROOM_MIN_KIB);
     let file = if is_v2() {
         "memory.max"
     } else {
@@ -250,9 +251,9 @@ pub(super) fn memory(
     Ok(room_kib)
 }
 
-/// What a process has for itself, from what the kernel says about it: neither its program nor other files, which a build for developers has ten times as
-/// much of.
-fn own_kib(status: &str) -> u64 {
+/// Parses a process's anonymous memory from `/proc/PID/status`. The executable and other mapped files are excluded, because they
+/// are ten times as large in a debug build.
+fn anonymous_kib(status: &str) -> u64 {
     let own = status
         .lines()
         .find_map(|line| line.strip_prefix("RssAnon:"));
@@ -260,8 +261,8 @@ fn own_kib(status: &str) -> u64 {
         .unwrap_or_default()
 }
 
-/// Lets a member write so much a second to a device, `MAJOR:MINOR`.
-pub(super) fn writing(
+/// Limits a member's writes to `bytes` per second. `device` has the form `MAJOR:MINOR`.
+pub(super) fn write_rate(
     cluster: &Cluster,
     id: u64,
     member: &str,
@@ -288,7 +289,7 @@ pub(super) fn writing(
     )
 }
 
-/// How often a member had to wait for its part of the processor.
+/// How many times the CPU limit throttled a member.
 pub(super) fn throttled(cluster: &Cluster, id: u64, member: &str) -> Result<u64, ClusterError> {
     let text = fs::read_to_string(
         Group::of(cluster, id, member)?
@@ -296,11 +297,11 @@ pub(super) fn throttled(cluster: &Cluster, id: u64, member: &str) -> Result<u64,
             .join("cpu.stat"),
     )
     .unwrap_or_default();
-    Ok(counted(&text, "nr_throttled"))
+    Ok(counter(&text, "nr_throttled"))
 }
 
-/// How often a member wanted more memory than there was room for; if never, how much it took instead.
-pub(super) fn refused(
+/// How many times a member hit its memory limit, with a label. If the count is 0, the label includes the peak usage.
+pub(super) fn memory_limit_hits(
     cluster: &Cluster,
     id: u64,
     member: &str,
@@ -310,17 +311,17 @@ pub(super) fn refused(
     let read = |file: &str| fs::read_to_string(group.join(file)).unwrap_or_default();
     let number = |text: String| text.trim().parse::<u64>().unwrap_or_default();
     let (times, taken) = if is_v2() {
-        (counted(&read("memory.events"), "max"), read("memory.peak"))
+        (counter(&read("memory.events"), "max"), read("memory.peak"))
     } else {
         (
             number(read("memory.failcnt")),
             read("memory.max_usage_in_bytes"),
         )
     };
-    let mut measure = "times out of room".to_owned();
+    let mut measure = "memory limit hits".to_owned();
     if times == 0 {
         let taken_kib = number(taken) >> 10;
-        measure += &format!(": {taken_kib} of {room_kib} KiB were taken; leave it less");
+        measure += &format!(": only {taken_kib} of {room_kib} KiB were used; lower growthPercent");
     }
     Ok((measure, times))
 }
@@ -338,11 +339,11 @@ fn limit(
     let group = Group::of(cluster, id, member)?;
     group
         .limit(controller, file, value, process)
-        .map_err(while_(format!("limit {member}")))?;
+        .map_err(failed_to(format!("limit {member}")))?;
     Ok(0)
 }
 
-fn counted(text: &str, name: &str) -> u64 {
+fn counter(text: &str, name: &str) -> u64 {
     let lines = text.lines().filter_map(|line| line.split_once(' '));
     lines
         .filter(|(key, _)| *key == name)
@@ -355,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_says_where_a_process_was() {
+    fn cgroup_membership_is_parsed() {
         let v1 = homes(
             "7:blkio:/\n4:memory:/jobs/7\n2:cpuacct:/\n1:cpu:/\n0::/\n",
             false,
@@ -367,13 +368,13 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_says_what_a_process_has_for_itself() {
+    fn anonymous_memory_is_parsed() {
         let status = "VmRSS:\t   90000 kB\nRssAnon:\t   31416 kB\nRssFile:\t   58584 kB\n";
-        assert_eq!((own_kib(status), own_kib("")), (31_416, 0));
+        assert_eq!((anonymous_kib(status), anonymous_kib("")), (31_416, 0));
     }
 
     #[test]
-    fn each_limit_that_cannot_be_set_is_told_with_what_helps() {
+    fn an_unavailable_limit_is_reported_with_a_remedy() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
         let missing = |controller, file| missing_v1(root, controller, file).unwrap_or_default();
@@ -383,22 +384,22 @@ mod tests {
             fs::write(root.join(controller).join(file), "").unwrap();
         }
         assert_eq!(missing("cpu", "cpu.cfs_quota_us"), "");
-        let said = missing("memory", "memory.limit_in_bytes");
-        assert!(said.contains("mount -t cgroup -o memory"), "{said}");
-        let said = missing("blkio", "blkio.throttle.write_bps_device");
-        assert!(said.contains("unified_cgroup_hierarchy=1"), "{said}");
+        let output = missing("memory", "memory.limit_in_bytes");
+        assert!(output.contains("mount -t cgroup -o memory"), "{output}");
+        let output = missing("blkio", "blkio.throttle.write_bps_device");
+        assert!(output.contains("unified_cgroup_hierarchy=1"), "{output}");
 
         fs::write(root.join("cgroup.controllers"), "cpuset cpu memory\n").unwrap();
         fs::write(root.join("cgroup.subtree_control"), "").unwrap();
         assert_eq!(missing_v2(root, "cpu"), None);
-        let said = missing_v2(root, "io").unwrap();
-        assert!(said.starts_with("io is not in"), "{said}");
+        let output = missing_v2(root, "io").unwrap();
+        assert!(output.starts_with("io is not in"), "{output}");
     }
 
     #[test]
     fn counters_are_found_by_their_whole_name() {
         assert_eq!(
-            counted(
+            counter(
                 "nr_periods 9\nnr_throttled 4\nthrottled_time 12\n",
                 "nr_throttled"
             ),

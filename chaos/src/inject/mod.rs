@@ -1,7 +1,7 @@
-//! Faults, done to a real cluster and taken back, each with proof that it had an effect.
+//! Injects faults into a cluster, measures their effect, and undoes them. Start reading at [`Injector`].
 //!
-//! What must be undone is written down before anything is done ([`Journal`]). A fault that leaves no trace where it must leave one is an
-//! error: an experiment whose faults did nothing proves nothing.
+//! The undo steps are saved in a [`Journal`] before a fault is injected. A fault without a measurable effect is an error, because
+//! an experiment whose faults did nothing proves nothing.
 
 mod clock;
 mod delay;
@@ -31,63 +31,63 @@ pub use limits::Group;
 pub use tasks::leader;
 pub use undo::Undo;
 
-use crate::cluster::{Cluster, ClusterError, while_};
+use crate::cluster::{Cluster, ClusterError, failed_to};
 
-/// A fault that its injector does not end is ended by others this long after its time.
+/// How long a fault may outlast its planned duration before the guard process undoes it.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What is in the way of undoing a fault is often another one, or that there is no leader yet: that is over soon after the others are undone.
+/// Undoing is retried, because it often fails only until other faults are undone or a leader is elected.
 const UNDO_TRIES: u32 = 5;
 const UNDO_PAUSE: Duration = Duration::from_secs(2);
 
-/// Stands for the target where a fault is done by calls.
+/// The key used instead of a member name for faults that are injected through the API.
 const API: &str = "api";
 
-/// Proof that a fault had an effect.
+/// A measurement of a fault's effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evidence {
-    /// Whom it was done to.
+    /// The affected member.
     pub target: String,
     /// What was measured, with its unit.
     pub measure: String,
-    /// How much. Nothing is no effect.
+    /// The measured value. 0 means that the fault had no effect.
     pub value: u64,
 }
 
-/// To whom a fault is done.
+/// The resolved targets of a fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Aim {
-    /// The members.
+pub struct FaultTargets {
+    /// The members to inject the fault into.
     pub members: Vec<String>,
-    /// The others that a partition or a bad line is between them and; none means everybody.
+    /// For a network fault, the members on the other side. An empty list means all other members.
     pub peers: Vec<String>,
 }
 
-/// A fault that is being done.
+/// A fault that has been injected and not yet undone.
 #[derive(Debug)]
-pub struct Underway {
-    /// What was written down about it.
+pub struct ActiveFault {
+    /// The fault's journal entry.
     pub open: Open,
-    /// What it is.
+    /// The fault and its parameters.
     pub fault: Fault,
-    /// To whom.
-    pub aim: Aim,
+    /// The fault's targets.
+    pub aim: FaultTargets,
     since: Instant,
-    /// What was measured of each target when it began, for the difference.
+    /// A reading taken from each target at injection. The fault's effect is measured against it.
     before: BTreeMap<String, u64>,
 }
 
-/// What does and undoes faults on one cluster.
+/// Injects and undoes faults on one cluster.
 #[derive(Debug)]
 pub struct Injector {
     journal: Journal,
     directory: PathBuf,
-    /// What members run after an upgrade; none is the program that they run already.
+    /// The binary that an upgrade switches to. With `None`, a member restarts with its current binary.
     pub next_program: Option<PathBuf>,
 }
 
 impl Injector {
-    /// One for the cluster in this directory.
+    /// Creates an injector for the cluster in `directory`.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         Self {
@@ -97,26 +97,27 @@ impl Injector {
         }
     }
 
-    /// Does it. It lasts until [`end`](Self::end), and some seconds longer than `duration` at most if that never comes.
+    /// Injects a fault, which lasts until [`end`](Self::end) is called. If that never happens, the guard process undoes the fault
+    /// shortly after `duration`.
     ///
     /// # Errors
-    /// See [`ClusterError`]. What had been done is undone.
+    /// See [`ClusterError`]. A partly injected fault is undone.
     pub fn begin(
         &self,
         cluster: &mut Cluster,
         name: &str,
         fault: &Fault,
-        aim: Aim,
+        aim: FaultTargets,
         duration: Duration,
-    ) -> Result<Underway, ClusterError> {
+    ) -> Result<ActiveFault, ClusterError> {
         let _lock = self
             .journal
             .lock()
-            .map_err(while_("wait for other injectors"))?;
+            .map_err(failed_to("lock the fault journal"))?;
         let id = self
             .journal
             .next_id()
-            .map_err(while_("read the journal of faults"))?;
+            .map_err(failed_to("read the journal of faults"))?;
         let until = uptime() + duration + GRACE;
         let open = Open {
             id,
@@ -126,8 +127,8 @@ impl Injector {
         };
         self.journal
             .open(&open)
-            .map_err(while_("write down what has to be undone"))?;
-        let mut underway = Underway {
+            .map_err(failed_to("record the fault in the journal"))?;
+        let mut underway = ActiveFault {
             open,
             fault: fault.clone(),
             aim,
@@ -137,26 +138,26 @@ impl Injector {
         match self.inject(cluster, &mut underway) {
             Ok(()) => Ok(underway),
             Err(error) => {
-                // The first error says more than one about the cleaning up, which stays in the journal.
+                // Report the original error. If undoing fails too, the fault stays in the journal for a later attempt.
                 let _ = undo(&self.journal, cluster, &underway.open);
                 Err(error)
             }
         }
     }
 
-    /// Takes it back and gives the proof that it had an effect.
+    /// Measures a fault's effect, undoes the fault, and returns the measurements.
     ///
     /// # Errors
-    /// See [`ClusterError`]; [`ClusterError::NoEffect`] where it had none.
+    /// [`ClusterError::NoEffect`] if any measurement is 0. See [`ClusterError`] for other errors.
     pub fn end(
         &self,
         cluster: &mut Cluster,
-        underway: &Underway,
+        underway: &ActiveFault,
     ) -> Result<Vec<Evidence>, ClusterError> {
         let _lock = self
             .journal
             .lock()
-            .map_err(while_("wait for other injectors"))?;
+            .map_err(failed_to("lock the fault journal"))?;
         let evidence = self.evidence(cluster, underway);
         undo(&self.journal, cluster, &underway.open)?;
         let evidence = evidence?;
@@ -169,13 +170,13 @@ impl Injector {
         Ok(evidence)
     }
 
-    /// What takes it back. Nothing is done yet.
+    /// Lists the steps that will undo a fault, without executing them.
     fn undo_of(
         &self,
         cluster: &Cluster,
         id: u64,
         fault: &Fault,
-        aim: &Aim,
+        aim: &FaultTargets,
     ) -> Result<Vec<Undo>, ClusterError> {
         let mut undo = Vec::new();
         for member in &aim.members {
@@ -209,7 +210,7 @@ impl Injector {
             chain: network::chain(id),
         };
         let end = || Undo::End {
-            told_of: self.told_of(id, name),
+            helper_file: self.helper_file(id, name),
         };
         Ok(match fault {
             Fault::Kill | Fault::KillMachine | Fault::Stop | Fault::Upgrade => vec![start],
@@ -241,12 +242,16 @@ impl Injector {
         })
     }
 
-    /// The file that a helper writes what it did to, and is known by.
-    fn told_of(&self, id: u64, member: &str) -> PathBuf {
+    /// The output file of a fault's helper process. Cleanup finds the helper by this path in its arguments.
+    fn helper_file(&self, id: u64, member: &str) -> PathBuf {
         self.directory.join(format!("fault-{id}-{member}"))
     }
 
-    fn inject(&self, cluster: &mut Cluster, underway: &mut Underway) -> Result<(), ClusterError> {
+    fn inject(
+        &self,
+        cluster: &mut Cluster,
+        underway: &mut ActiveFault,
+    ) -> Result<(), ClusterError> {
         let id = underway.open.id;
         let through_api = match &underway.fault {
             Fault::TransferLeader => Some(tasks::transfer(cluster, &underway.aim.members)?),
@@ -279,25 +284,33 @@ impl Injector {
                 Fault::Partition { direction } => {
                     network::partition(cluster, id, member, &underway.aim.peers, *direction)
                 }
-                Fault::Link { .. } => network::worsen(
+                Fault::Link { .. } => network::degrade_link(
                     cluster,
                     id,
                     member,
                     &underway.aim.peers,
                     &underway.fault,
-                    &self.told_of(id, member),
+                    &self.helper_file(id, member),
                 ),
                 Fault::Clock { offset_s } => clock::shift(cluster, member, *offset_s),
                 Fault::DiskFull => disk::fill(cluster, member),
                 Fault::DiskSlow { kib_per_second } => {
                     disk::slow(cluster, id, member, *kib_per_second)
                 }
-                Fault::DiskErrors => {
-                    disk::inject_into_syncs(cluster, member, "error=EIO", &self.told_of(id, member))
-                }
+                Fault::DiskErrors => disk::inject_into_syncs(
+                    cluster,
+                    member,
+                    "error=EIO",
+                    &self.helper_file(id, member),
+                ),
                 Fault::FsyncDelay { delay_ms } => {
                     let injection = format!("delay_exit={}", delay_ms * 1000);
-                    disk::inject_into_syncs(cluster, member, &injection, &self.told_of(id, member))
+                    disk::inject_into_syncs(
+                        cluster,
+                        member,
+                        &injection,
+                        &self.helper_file(id, member),
+                    )
                 }
                 Fault::PowerCut => cluster.cut_power(member).map(|()| 0),
                 Fault::TransferLeader | Fault::StopTasks { .. } | Fault::Drain | Fault::Wait => {
@@ -310,10 +323,10 @@ impl Injector {
     }
 }
 
-/// Puts back all that is still open: for whoever finds that an injector died. Gives what was undone.
+/// Undoes every active fault in the journal, for example after the injecting process died. Returns the names of the faults.
 ///
 /// # Errors
-/// [`ClusterError::LeftBehind`] with all that could not be undone in several tries; it stays in the journal.
+/// [`ClusterError::LeftBehind`] lists the faults that could not be undone in several attempts. They stay in the journal.
 pub fn undo_all(directory: &Path) -> Result<Vec<String>, ClusterError> {
     let (mut undone, mut tries) = (Vec::new(), 1);
     loop {
@@ -326,33 +339,36 @@ pub fn undo_all(directory: &Path) -> Result<Vec<String>, ClusterError> {
     }
 }
 
-/// Puts back what its injector should have ended long ago.
+/// Undoes the faults that are past their deadline.
 ///
 /// # Errors
-/// As with [`undo_all`], after one try.
+/// [`ClusterError::LeftBehind`] lists the faults that could not be undone. There are no retries.
 pub fn undo_overdue(directory: &Path) -> Result<(), ClusterError> {
     let now = u64::try_from(uptime().as_millis()).unwrap_or(u64::MAX);
     undo_each(directory, |fault| fault.until_ms < now, &mut Vec::new())
 }
 
-/// Tries each fault, whatever became of the others: a drain cannot be undone before the partition is that it meets.
+/// Tries to undo every due fault, continuing after failures. For example, a drain may be impossible to undo until a partition has
+/// been undone.
 fn undo_each(
     directory: &Path,
     is_due: impl Fn(&Open) -> bool,
     undone: &mut Vec<String>,
 ) -> Result<(), ClusterError> {
     let journal = Journal::of(directory);
-    let _lock = journal.lock().map_err(while_("wait for other injectors"))?;
+    let _lock = journal
+        .lock()
+        .map_err(failed_to("lock the fault journal"))?;
     let open = journal
         .still_open()
-        .map_err(while_("read the journal of faults"))?;
+        .map_err(failed_to("read the journal of faults"))?;
     let mut left = Vec::new();
-    // The newest first: it was done to what the older ones had left.
+    // Undo the newest fault first, because it was injected on top of the older faults.
     for fault in open.iter().rev().filter(|fault| is_due(fault)) {
         let cluster = Cluster::open(directory);
         match cluster.and_then(|mut cluster| undo(&journal, &mut cluster, fault)) {
             Ok(()) => undone.push(fault.name.clone()),
-            Err(error) => left.push(format!("{}: {}", fault.name, whole(&error))),
+            Err(error) => left.push(format!("{}: {}", fault.name, error_chain(&error))),
         }
     }
     if left.is_empty() {
@@ -362,8 +378,8 @@ fn undo_each(
     Err(ClusterError::LeftBehind { what })
 }
 
-/// An error with all its causes.
-pub(crate) fn whole(error: &dyn std::error::Error) -> String {
+/// Formats an error followed by all its causes.
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes
         .map(ToString::to_string)
@@ -371,7 +387,7 @@ pub(crate) fn whole(error: &dyn std::error::Error) -> String {
         .join(": ")
 }
 
-/// Puts back what would stay in the system after the cluster is gone.
+/// Removes the helper processes and cgroups of active faults, which would otherwise outlive the cluster.
 ///
 /// # Errors
 /// See [`ClusterError`].
@@ -379,13 +395,13 @@ pub fn undo_what_outlives(cluster: &mut Cluster) -> Result<(), ClusterError> {
     let journal = Journal::of(cluster.directory());
     let open = journal
         .still_open()
-        .map_err(while_("read the journal of faults"))?;
+        .map_err(failed_to("read the journal of faults"))?;
     let undo = open.iter().flat_map(|fault| &fault.undo);
     undo.filter(|undo| undo.outlives_the_cluster())
         .try_for_each(|undo| undo.carry_out(cluster))
 }
 
-/// Tries each step, whatever became of the one before.
+/// Executes all undo steps of a fault, continuing after failures. Closes the journal entry only if all steps succeeded.
 fn undo(journal: &Journal, cluster: &mut Cluster, open: &Open) -> Result<(), ClusterError> {
     let outcomes: Vec<_> = open
         .undo
@@ -395,5 +411,9 @@ fn undo(journal: &Journal, cluster: &mut Cluster, open: &Open) -> Result<(), Clu
     outcomes.into_iter().collect::<Result<(), _>>()?;
     journal
         .close(open.id)
-        .map_err(while_("write down that a fault is undone"))
+        .map_err(failed_to("record the end of the fault in the journal"))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ActiveFault as Underway, FaultTargets as Aim};

@@ -1,6 +1,7 @@
-//! Networks that lose packets, or are slow. All rules are on the machines of the members that the fault is done to, and go with them.
+//! Injects and measures network faults: partitions, latency, packet loss and bandwidth limits.
 //!
-//! What delays packets is the kernel (netem) where it can, else a helper of ours that packets are handed to one by one.
+//! All rules are installed in the targets' network namespaces and disappear with them. Packets are delayed with the kernel's
+//! netem where possible, and otherwise with the helper process in [`super::delay`].
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -9,17 +10,17 @@ use std::sync::OnceLock;
 
 use super::delay::{Delay, Tally, start_helper};
 use super::{Direction, Fault};
-use crate::cluster::{Cluster, ClusterError, Machine, finish, while_};
+use crate::cluster::{Cluster, ClusterError, Machine, failed_to, finish};
 
-/// As much as passes at once when a line is squeezed, and how long a packet may wait for it.
+/// The token bucket settings of a bandwidth limit: the burst size, and how long a packet may be queued.
 const BURST: &str = "burst 16kb latency 400ms";
 
-/// What the rules of a fault are called; what machines send and what they get have a chain each.
+/// The prefix of a fault's iptables chains. The suffix is `O` for outgoing packets and `I` for incoming packets.
 pub(super) fn chain(id: u64) -> String {
     format!("CHAOS{id}")
 }
 
-/// Loses packets between a member and its peers.
+/// Drops packets between a member and its peers.
 pub(super) fn partition(
     cluster: &Cluster,
     id: u64,
@@ -28,7 +29,7 @@ pub(super) fn partition(
     direction: Direction,
 ) -> Result<u64, ClusterError> {
     let peers = addresses(cluster, member, peers)?;
-    let (out, hear) = match direction {
+    let (out, incoming) = match direction {
         Direction::Both => (true, true),
         Direction::In => (false, true),
         Direction::Out => (true, false),
@@ -38,20 +39,20 @@ pub(super) fn partition(
         each.map(|peer| format!("-A {}{chain} {side} {peer} -j DROP\n", self::chain(id)))
             .collect::<String>()
     };
-    let rules = rule(out, 'O', "-d") + &rule(hear, 'I', "-s");
+    let rules = rule(out, 'O', "-d") + &rule(incoming, 'I', "-s");
     filter(cluster.machine(member)?, &chain(id), &rules)
-        .map_err(while_(format!("cut off {member}")))?;
+        .map_err(failed_to(format!("partition {member}")))?;
     Ok(0)
 }
 
-/// Makes what a member sends to its peers late, lost or slow.
-pub(super) fn worsen(
+/// Delays, drops or rate-limits the packets that a member sends to its peers.
+pub(super) fn degrade_link(
     cluster: &Cluster,
     id: u64,
     member: &str,
     peers: &[String],
     fault: &Fault,
-    told_of: &Path,
+    helper_file: &Path,
 ) -> Result<u64, ClusterError> {
     let Fault::Link {
         latency_ms,
@@ -63,7 +64,7 @@ pub(super) fn worsen(
         return Ok(0);
     };
     let machine = cluster.machine(member)?;
-    let doing = || while_(format!("worsen the line of {member}"));
+    let doing = || failed_to(format!("degrade the network link of {member}"));
     let shape = |words: &str| {
         let words: Vec<&str> = ["qdisc", "add", "dev", "eth0"]
             .into_iter()
@@ -71,8 +72,8 @@ pub(super) fn worsen(
             .collect();
         machine.run("tc", &words).map(drop)
     };
-    let spoils = latency_ms + jitter_ms + u64::from(loss_percent) > 0;
-    let by_kernel = spoils && netem_works() && peers.is_empty();
+    let delays_or_drops = latency_ms + jitter_ms + u64::from(loss_percent) > 0;
+    let by_kernel = delays_or_drops && netem_works() && peers.is_empty();
     if by_kernel {
         shape(&format!(
             "root handle 1: netem delay {latency_ms}ms {jitter_ms}ms loss {loss_percent}%"
@@ -80,11 +81,11 @@ pub(super) fn worsen(
         .map_err(doing())?;
     }
     if rate_kbit > 0 {
-        // Netem could squeeze, too, but it does not count what it held back for that.
+        // netem can limit the rate too, but unlike tbf it does not count the packets that it throttled.
         let place = if by_kernel { "parent 1:1" } else { "root" };
         shape(&format!("{place} tbf rate {rate_kbit}kbit {BURST}")).map_err(doing())?;
     }
-    if spoils && !by_kernel {
+    if delays_or_drops && !by_kernel {
         let queue = u16::try_from(id % 65_536).unwrap_or_default();
         let delay = Delay {
             queue,
@@ -92,7 +93,7 @@ pub(super) fn worsen(
             jitter_ms,
             loss_percent,
             seed: id,
-            report: told_of.to_owned(),
+            report: helper_file.to_owned(),
         };
         start_helper(machine, &delay).map_err(doing())?;
         let rule = |peer: &String| {
@@ -127,16 +128,15 @@ pub(super) fn dropped(cluster: &Cluster, id: u64, member: &str) -> Result<u64, C
     };
     count('O')
         .and_then(|out| Ok(out + count('I')?))
-        .map_err(while_(format!("count what {member} lost")))
+        .map_err(failed_to(format!("count the dropped packets of {member}")))
 }
 
-/// What a bad line shows of each thing that was asked of it: packets that were late, packets that never went out, and how often some had to wait
-/// because the line was full.
-pub(super) fn spoilt(
+/// Measures each requested effect of a link fault: delayed packets, lost packets, and rate limit hits.
+pub(super) fn link_evidence(
     cluster: &Cluster,
     member: &str,
     fault: &Fault,
-    told_of: &Path,
+    helper_file: &Path,
 ) -> Result<Vec<(String, u64)>, ClusterError> {
     let Fault::Link {
         latency_ms,
@@ -147,15 +147,17 @@ pub(super) fn spoilt(
     else {
         return Ok(Vec::new());
     };
-    let said = cluster
+    let output = cluster
         .machine(member)?
         .run("tc", &["-s", "-j", "qdisc", "show", "dev", "eth0"])
-        .map_err(while_(format!("count what {member} sent late")))?;
-    let (delayed, lost) = match Tally::read(told_of) {
+        .map_err(failed_to(format!(
+            "read the network queue statistics of {member}"
+        )))?;
+    let (delayed, lost) = match Tally::read(helper_file) {
         Some(tally) => (tally.delayed, tally.lost),
         None => (
-            counted(&said, "netem", "packets"),
-            counted(&said, "netem", "drops"),
+            counter(&output, "netem", "packets"),
+            counter(&output, "netem", "drops"),
         ),
     };
     let proofs = [
@@ -163,8 +165,8 @@ pub(super) fn spoilt(
         (loss_percent > 0, "packets lost", lost),
         (
             rate_kbit > 0,
-            "waits for a full line",
-            counted(&said, "tbf", "overlimits"),
+            "rate limit hits",
+            counter(&output, "tbf", "overlimits"),
         ),
     ];
     let asked = proofs.into_iter().filter(|(is_asked, ..)| *is_asked);
@@ -173,16 +175,16 @@ pub(super) fn spoilt(
         .collect())
 }
 
-/// A figure of the queue of this kind, from what the kernel says about all queues of a line.
-fn counted(said: &str, kind: &str, figure: &str) -> u64 {
-    let queues: Vec<serde_json::Value> = serde_json::from_str(said).unwrap_or_default();
+/// Reads one counter of the qdisc of the given kind from the JSON output of `tc -s -j qdisc show`.
+fn counter(output: &str, kind: &str, figure: &str) -> u64 {
+    let queues: Vec<serde_json::Value> = serde_json::from_str(output).unwrap_or_default();
     let queue = queues.iter().find(|queue| queue["kind"] == kind);
     queue
         .and_then(|queue| queue[figure].as_u64())
         .unwrap_or_default()
 }
 
-/// Removes the rules of a fault, if they are there.
+/// Removes a fault's iptables chains, if they exist.
 pub(super) fn unfilter(machine: &Machine, chain: &str) -> io::Result<()> {
     if machine
         .run("iptables", &["-w", "-nL", &format!("{chain}O")])
@@ -196,7 +198,7 @@ pub(super) fn unfilter(machine: &Machine, chain: &str) -> io::Result<()> {
     restore(machine, &lines)
 }
 
-/// Takes away what shapes the line, if anything does.
+/// Removes any traffic shaping from a machine's interface.
 pub(super) fn unshape(machine: &Machine) -> io::Result<()> {
     let shapes = machine.run("tc", &["qdisc", "show", "dev", "eth0", "root"])?;
     if ["netem", "tbf"].iter().any(|kind| shapes.contains(kind)) {
@@ -205,7 +207,7 @@ pub(super) fn unshape(machine: &Machine) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether this kernel can delay packets by itself.
+/// Whether the kernel supports netem.
 pub(super) fn netem_works() -> bool {
     static WORKS: OnceLock<bool> = OnceLock::new();
     *WORKS.get_or_init(|| {
@@ -217,7 +219,7 @@ pub(super) fn netem_works() -> bool {
     })
 }
 
-/// All rules at once, or none.
+/// Installs a fault's iptables chains and rules atomically.
 fn filter(machine: &Machine, chain: &str, rules: &str) -> io::Result<()> {
     restore(
         machine,
@@ -247,7 +249,7 @@ fn restore(machine: &Machine, lines: &str) -> io::Result<()> {
     )))
 }
 
-/// The addresses of the peers, or of all other members.
+/// The addresses of `peers`, or of all other members if `peers` is empty.
 fn addresses(
     cluster: &Cluster,
     member: &str,
@@ -266,14 +268,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_says_how_often_a_line_was_full() {
-        let said = r#"[{"kind":"netem","handle":"1:","root":true,"packets":70,"drops":4,"overlimits":0},
+    fn qdisc_counters_are_parsed() {
+        let output = r#"[{"kind":"netem","handle":"1:","root":true,"packets":70,"drops":4,"overlimits":0},
             {"kind":"tbf","handle":"8001:","parent":"1:1","packets":66,"drops":1,"overlimits":9}]"#;
         let figures = [("netem", "drops"), ("tbf", "overlimits"), ("htb", "drops")];
         assert_eq!(
-            figures.map(|(kind, figure)| counted(said, kind, figure)),
+            figures.map(|(kind, figure)| counter(output, kind, figure)),
             [4, 9, 0]
         );
-        assert_eq!(counted("", "tbf", "overlimits"), 0);
+        assert_eq!(counter("", "tbf", "overlimits"), 0);
     }
 }

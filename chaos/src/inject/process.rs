@@ -1,4 +1,4 @@
-//! Faults of whole processes.
+//! Injects and measures process faults: pauses, upgrades and killed tasks.
 
 use std::fs;
 use std::path::Path;
@@ -6,15 +6,15 @@ use std::path::Path;
 use rustix::process::Signal;
 
 use super::Amount;
-use crate::cluster::{Cluster, ClusterError, while_};
+use crate::cluster::{Cluster, ClusterError, failed_to};
 
-/// Freezes a member. Gives the processor time it has used so far, which must not grow.
+/// Pauses a member. Returns its CPU time so far, which must not increase during the pause.
 pub(super) fn pause(cluster: &mut Cluster, member: &str) -> Result<u64, ClusterError> {
     cluster.pause(member)?;
     Ok(processor_ticks(cluster, member))
 }
 
-/// How long a member has done nothing since it was frozen; 0 if somebody let it go on.
+/// Returns `lasted` if the member is still paused and its CPU time is still `ticks`. Returns 0 if it was resumed in between.
 pub(super) fn paused_for(
     cluster: &Cluster,
     member: &str,
@@ -22,12 +22,12 @@ pub(super) fn paused_for(
     lasted: u64,
 ) -> Result<u64, ClusterError> {
     let is_paused = cluster.member(member)?.condition() == "paused";
-    // A thread may have been on its way out of the kernel when the signal came.
+    // Allow one tick, because a thread may have been returning from the kernel when the signal arrived.
     let stood_still = processor_ticks(cluster, member) <= ticks + 1;
     Ok(if is_paused && stood_still { lasted } else { 0 })
 }
 
-/// Stops a member in good order and starts it again from `program`, or from the one it has. Gives when the old process had started.
+/// Stops a member gracefully and restarts it, with `program` if given. Returns the start time of the old process.
 pub(super) fn upgrade(
     cluster: &mut Cluster,
     member: &str,
@@ -42,14 +42,14 @@ pub(super) fn upgrade(
     Ok(old.map_or(0, |process| process.started))
 }
 
-/// Whether a member is another process than the one that had started then, and lives.
+/// Returns 1 if the member is alive and its process has a start time other than `started`, otherwise 0.
 pub(super) fn replaced(cluster: &Cluster, member: &str, started: u64) -> Result<u64, ClusterError> {
     let process = cluster.member(member)?.process;
     let is_new = process.is_some_and(|process| process.is_alive() && process.started != started);
     Ok(u64::from(is_new))
 }
 
-/// Kills so many of an agent's task processes. Gives how many.
+/// Kills `amount` of an agent's task processes. Returns the number killed.
 pub(super) fn kill_tasks(
     cluster: &Cluster,
     agent: &str,
@@ -60,10 +60,10 @@ pub(super) fn kill_tasks(
     let mut killed = 0;
     for process in processes.into_iter().take(count) {
         match process.signal(Signal::KILL) {
-            // It ended by itself in the meantime, which is nobody's fault.
+            // The process has already exited.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             outcome => {
-                outcome.map_err(while_(format!("kill a task of {agent}")))?;
+                outcome.map_err(failed_to(format!("kill a task of {agent}")))?;
                 killed += 1;
             }
         }
@@ -71,7 +71,7 @@ pub(super) fn kill_tasks(
     Ok(killed)
 }
 
-/// What all its threads have used, in the kernel's ticks.
+/// The CPU time of all threads of a member, in clock ticks.
 fn processor_ticks(cluster: &Cluster, member: &str) -> u64 {
     let process = cluster
         .member(member)
@@ -84,7 +84,7 @@ fn processor_ticks(cluster: &Cluster, member: &str) -> u64 {
         .rsplit_once(')')
         .map_or("", |(_, fields)| fields)
         .split_ascii_whitespace();
-    // User and system time are the 14th and 15th field; the third, the state, is the first behind the name.
+    // User and system time are fields 14 and 15. `fields` starts at field 3, which follows the program name.
     fields
         .skip(11)
         .take(2)

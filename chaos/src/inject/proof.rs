@@ -1,19 +1,20 @@
-//! What shows that a fault had an effect, measured on each of its targets while it still lasts. Whatever was asked for has a proof of its own: a line
-//! that was to be late and lossy, and lost nothing, is no bad line.
+//! Measures a fault's effect on each target while the fault is still active.
+//!
+//! Each requested effect is measured separately. For example, a link fault with latency and loss must both delay and drop packets.
 
-use super::{API, Evidence, Fault, Injector, Underway, clock, disk, limits, network, process};
+use super::{API, ActiveFault, Evidence, Fault, Injector, clock, disk, limits, network, process};
 use crate::cluster::{Cluster, ClusterError};
 
 impl Injector {
-    /// What all targets show of the fault.
+    /// Measures the fault's effect on all its targets.
     pub(super) fn evidence(
         &self,
         cluster: &Cluster,
-        underway: &Underway,
+        underway: &ActiveFault,
     ) -> Result<Vec<Evidence>, ClusterError> {
         if let Some(count) = underway.before.get(API) {
             let measure = match &underway.fault {
-                Fault::TransferLeader => "leads",
+                Fault::TransferLeader => "leadership transfer",
                 Fault::Drain => "instances drained",
                 _ => "tasks stopped",
             };
@@ -35,11 +36,11 @@ impl Injector {
         Ok(all)
     }
 
-    /// What one target shows: what was measured, and how much of it.
+    /// Measures the fault's effect on one member. Returns pairs of a label and a value.
     fn proofs(
         &self,
         cluster: &Cluster,
-        underway: &Underway,
+        underway: &ActiveFault,
         member: &str,
     ) -> Result<Vec<(String, u64)>, ClusterError> {
         let id = underway.open.id;
@@ -63,29 +64,36 @@ impl Injector {
             ),
             Fault::KillTasks { .. } => ("processes killed", before),
             Fault::Cpu { .. } => ("times throttled", limits::throttled(cluster, id, member)?),
-            Fault::Memory { .. } => return Ok(vec![limits::refused(cluster, id, member, before)?]),
+            Fault::Memory { .. } => {
+                return Ok(vec![limits::memory_limit_hits(
+                    cluster, id, member, before,
+                )?]);
+            }
             Fault::Partition { .. } => ("packets dropped", network::dropped(cluster, id, member)?),
             Fault::Link { .. } => {
-                return network::spoilt(
+                return network::link_evidence(
                     cluster,
                     member,
                     &underway.fault,
-                    &self.told_of(id, member),
+                    &self.helper_file(id, member),
                 );
             }
-            Fault::Clock { .. } => ("ms off", clock::off(cluster, member, before)?),
+            Fault::Clock { .. } => (
+                "ms of clock offset",
+                clock::measured_offset(cluster, member, before)?,
+            ),
             Fault::DiskFull => ("writes refused", disk::refuses(cluster, member)?),
             Fault::DiskSlow { kib_per_second } => (
-                "ms for what a second should take",
+                "ms to write one second's quota",
                 disk::time_to_write(cluster, id, member, *kib_per_second)?,
             ),
             Fault::DiskErrors => (
                 "syncs failed",
-                disk::injected_syncs(&self.told_of(id, member)),
+                disk::injected_syncs(&self.helper_file(id, member)),
             ),
             Fault::FsyncDelay { .. } => (
                 "syncs delayed",
-                disk::injected_syncs(&self.told_of(id, member)),
+                disk::injected_syncs(&self.helper_file(id, member)),
             ),
             Fault::TransferLeader | Fault::StopTasks { .. } | Fault::Drain | Fault::Wait => {
                 return Ok(Vec::new());

@@ -1,5 +1,6 @@
-//! What is done through the API: to the leadership, to instances and tasks. Injectors work on threads that may wait, so each call has a small
-//! runtime of its own.
+//! Faults that are injected through the API: leadership transfers, drained instances and stopped tasks.
+//!
+//! The injector is synchronous and runs on a blocking thread, so each function here creates a small async runtime.
 
 use std::future::Future;
 use std::io;
@@ -10,15 +11,15 @@ use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
 use super::Amount;
-use crate::cluster::{Cluster, ClusterError, Role, instances, while_};
+use crate::cluster::{Cluster, ClusterError, Role, failed_to, instances};
 
-/// A call has to outlast an election.
+/// The request timeout, which must be long enough to span a leader election.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
-/// How many names one call takes.
+/// The page size for `ListTasks`.
 const BATCH: usize = 100;
 
-/// Waits for something that is asynchronous.
+/// Runs a future to completion on a new runtime.
 pub(super) fn wait_for<T>(future: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     Builder::new_current_thread()
         .enable_all()
@@ -26,7 +27,7 @@ pub(super) fn wait_for<T>(future: impl Future<Output = io::Result<T>>) -> io::Re
         .block_on(future)
 }
 
-/// Who leads now, by the nodes' own word.
+/// The name of the current leader, as the nodes report it. Blocks the calling thread.
 #[must_use]
 pub fn leader(cluster: &Cluster) -> Option<String> {
     wait_for(async { Ok(cluster.leader().await) })
@@ -34,7 +35,7 @@ pub fn leader(cluster: &Cluster) -> Option<String> {
         .flatten()
 }
 
-/// Has a node lead, if another one does. Gives how many took office.
+/// Transfers leadership to the first node in `to`. Returns the number of transfers, which is 0 if `to` is empty.
 pub(super) fn transfer(cluster: &Cluster, to: &[String]) -> Result<u64, ClusterError> {
     let Some(node) = to.first() else {
         return Ok(0);
@@ -43,20 +44,20 @@ pub(super) fn transfer(cluster: &Cluster, to: &[String]) -> Result<u64, ClusterE
     let call = async {
         let leader = cluster.leader().await;
         if leader.as_ref() == Some(node) {
-            return Err(io::Error::other("it leads already"));
+            return Err(io::Error::other("the node is already the leader"));
         }
         let client = client(cluster)?;
         client
             .call_quorate("TransferLeader", json!({"nodeId": id}))
             .await
-            .map_err(told)
+            .map_err(io_error)
     };
     wait_for(call)
         .map(|_| 1)
-        .map_err(while_(format!("have {node} lead")))
+        .map_err(failed_to(format!("transfer leadership to {node}")))
 }
 
-/// Sets what the instances of these agents are to be. Gives how many.
+/// Sets the status of the agents' container instances. Returns the number of instances updated.
 pub(super) fn set_state(
     cluster: &Cluster,
     agents: &[String],
@@ -72,18 +73,18 @@ pub(super) fn set_state(
             client
                 .call("UpdateContainerInstancesState", body)
                 .await
-                .map_err(told)?;
+                .map_err(io_error)?;
             done += some.len() as u64;
         }
         Ok(done)
     };
-    wait_for(call).map_err(while_(format!(
-        "make the instances of {} {state}",
+    wait_for(call).map_err(failed_to(format!(
+        "set the instances of {} to {state}",
         agents.join(", ")
     )))
 }
 
-/// Stops so many of the tasks that these agents run. Gives how many.
+/// Stops `amount` of the tasks that the agents run. Returns the number stopped.
 pub(super) fn stop(
     cluster: &Cluster,
     agents: &[String],
@@ -91,7 +92,7 @@ pub(super) fn stop(
 ) -> Result<u64, ClusterError> {
     let all = cluster.members().iter();
     let mut all = all.filter(|member| member.role == Role::Agent);
-    // On one host's loopback instances cannot be told apart, and need not be where all are meant.
+    // Instances on the loopback interface all have the same address. Skip the address lookup when all agents are targeted.
     let addresses = if all.all(|member| agents.contains(&member.name)) {
         None
     } else {
@@ -113,18 +114,18 @@ pub(super) fn stop(
         let count = amount.of(tasks.len()).min(tasks.len());
         for task in tasks.iter().take(count) {
             let body = json!({"task": task, "reason": "a chaos experiment"});
-            client.call("StopTask", body).await.map_err(told)?;
+            client.call("StopTask", body).await.map_err(io_error)?;
         }
         Ok(count as u64)
     };
-    wait_for(call).map_err(while_(format!("stop tasks of {}", agents.join(", "))))
+    wait_for(call).map_err(failed_to(format!("stop tasks of {}", agents.join(", "))))
 }
 
-/// The ARNs of the running tasks that a filter lets through.
+/// The ARNs of the running tasks that match a `ListTasks` filter.
 async fn running(client: &Client, mut filter: Value) -> io::Result<Vec<Value>> {
     filter["maxResults"] = json!(BATCH);
     let tasks = client.paginate("ListTasks", filter, "taskArns");
-    tasks.await.map_err(told)
+    tasks.await.map_err(io_error)
 }
 
 /// The ARNs of the instances whose machines have these addresses.
@@ -138,7 +139,7 @@ async fn instances_at(client: &Client, addresses: &[String]) -> io::Result<Vec<V
                     .is_some_and(|value| addresses.iter().any(|address| address == value))
         })
     };
-    let mut instances = instances(client).await.map_err(told)?;
+    let mut instances = instances(client).await.map_err(io_error)?;
     instances.retain(is_one);
     let arns = instances.iter_mut();
     Ok(arns
@@ -146,7 +147,7 @@ async fn instances_at(client: &Client, addresses: &[String]) -> io::Result<Vec<V
         .collect())
 }
 
-/// Where the machines of these agents are.
+/// The IP addresses of the agents' machines.
 fn addresses(cluster: &Cluster, agents: &[String]) -> Result<Vec<String>, ClusterError> {
     let address = |agent: &String| Ok(cluster.machine(agent)?.address.to_string());
     agents.iter().map(address).collect()
@@ -160,6 +161,6 @@ fn client(cluster: &Cluster) -> io::Result<Client> {
     cluster.client(&nodes, CALL_LIMIT).map_err(io::Error::other)
 }
 
-fn told(error: ClientError) -> io::Error {
+fn io_error(error: ClientError) -> io::Error {
     io::Error::other(error)
 }

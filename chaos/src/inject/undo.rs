@@ -1,4 +1,4 @@
-//! How each fault is taken back. All that is needed stands in the journal, so that any process can do it, and doing it twice does no harm.
+//! The steps that undo faults. Each step is idempotent and self-contained, so any process can execute it from the journal.
 
 use std::fs;
 use std::io;
@@ -7,78 +7,79 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::{limits, network, tasks};
-use crate::cluster::{Cluster, ClusterError, end_mentioning, while_};
+use crate::cluster::{Cluster, ClusterError, end_mentioning, failed_to};
 
-/// One thing that puts something back.
+/// One step in undoing a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Undo {
-    /// The member runs, if it does not.
+    /// Starts a member if it is down.
     Start {
-        /// Who.
+        /// The member's name.
         member: String,
     },
-    /// The member is started again. A node whose disk failed it ends, but maybe not yet.
+    /// Restarts a member. A node exits after a disk error, but it may not have exited yet.
     Restart {
-        /// Who.
+        /// The member's name.
         member: String,
     },
-    /// The member goes on, if it is paused.
+    /// Resumes a member if it is paused.
     Resume {
-        /// Who.
+        /// The member's name.
         member: String,
     },
-    /// The member's machine has its disk, and the member runs.
+    /// Mounts a member's disk and starts the member.
     RestorePower {
-        /// Who.
+        /// The member's name.
         member: String,
     },
-    /// Packets are no longer looked at by these rules.
+    /// Removes a fault's iptables rules from a member's machine.
     Unfilter {
-        /// Whose machine has them.
+        /// The member's name.
         member: String,
-        /// The rules' name.
+        /// The prefix of the fault's iptables chains.
         chain: String,
     },
-    /// The machine's line is as fast as it can be.
+    /// Removes traffic shaping from a member's machine.
     Unshape {
-        /// Whose machine.
+        /// The member's name.
         member: String,
     },
-    /// The wall clock is right.
+    /// Resets a member's wall clock offset to zero.
     SetClock {
-        /// Whose.
+        /// The member's name.
         member: String,
     },
-    /// A file is gone from a member's disk.
+    /// Removes a file from a member's disk.
     Remove {
-        /// Whose machine sees it.
+        /// The member's name.
         member: String,
-        /// What it is called there.
+        /// The file's path in the member's mount namespace.
         path: PathBuf,
     },
-    /// Every helper that was told of this file has ended, and the file is gone.
+    /// Kills the helper processes that have a file among their arguments, and removes the file.
     End {
-        /// The file.
-        told_of: PathBuf,
+        /// The helper's output file.
+        #[serde(rename = "toldOf")]
+        helper_file: PathBuf,
     },
-    /// Processes are no longer limited by this group.
+    /// Lifts a cgroup's limits and removes the cgroup.
     Free {
-        /// The group.
+        /// The cgroup.
         group: limits::Group,
     },
-    /// Instances take tasks again.
+    /// Sets drained instances back to ACTIVE.
     Activate {
-        /// Their agents.
+        /// The names of the instances' agents.
         agents: Vec<String>,
     },
 }
 
 impl Undo {
-    /// Does it.
+    /// Executes the step.
     ///
     /// # Errors
-    /// See [`ClusterError`]. It has to be tried again then.
+    /// See [`ClusterError`]. A failed step must be retried.
     pub fn carry_out(&self, cluster: &mut Cluster) -> Result<(), ClusterError> {
         match self {
             Self::Start { member } if cluster.member(member)?.is_alive() => Ok(()),
@@ -90,29 +91,29 @@ impl Undo {
             Self::Resume { .. } => Ok(()),
             Self::RestorePower { member } => cluster.restore_power(member),
             Self::Unfilter { member, chain } => network::unfilter(cluster.machine(member)?, chain)
-                .map_err(while_(format!("remove the rules on {member}"))),
+                .map_err(failed_to(format!("remove the iptables rules on {member}"))),
             Self::Unshape { member } => network::unshape(cluster.machine(member)?)
-                .map_err(while_(format!("free the line of {member}"))),
+                .map_err(failed_to(format!("remove the traffic shaping on {member}"))),
             Self::SetClock { member } => {
                 let clock = cluster.machine(member)?.clock.clone();
                 clock
                     .map_or(Ok(()), |clock| fs::write(clock, "+0"))
-                    .map_err(while_(format!("set the clock of {member}")))
+                    .map_err(failed_to(format!("set the clock of {member}")))
             }
             Self::Remove { member, path } => {
                 match fs::remove_file(cluster.machine(member)?.path(path)) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        Err(while_(format!("remove {} of {member}", path.display()))(
+                        Err(failed_to(format!("remove {} of {member}", path.display()))(
                             error,
                         ))
                     }
                     _ => Ok(()),
                 }
             }
-            Self::End { told_of } => {
-                end_mentioning(told_of);
-                // What it told was read before. On a cluster that is hurt for hours there would be thousands; one that stays does no harm.
-                let _ = fs::remove_file(told_of);
+            Self::End { helper_file } => {
+                end_mentioning(helper_file);
+                // The file has already been read. A long run would accumulate thousands of these files, but a single leftover is harmless.
+                let _ = fs::remove_file(helper_file);
                 Ok(())
             }
             Self::Free { group } => {
@@ -123,7 +124,7 @@ impl Undo {
         }
     }
 
-    /// Whether it still matters when the cluster is to vanish anyway.
+    /// Whether the step is needed even if the cluster is about to be removed.
     #[must_use]
     pub fn outlives_the_cluster(&self) -> bool {
         matches!(self, Self::End { .. } | Self::Free { .. })

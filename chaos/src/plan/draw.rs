@@ -1,50 +1,50 @@
-//! Draws a plan out of an experiment: the same from the same seed, always.
+//! Generates a plan from an experiment. The same seed always gives the same plan.
 
 use std::collections::BTreeMap;
 
-use super::{Census, Chosen, Plan, Step, quorum};
+use super::{Chosen, Plan, Roster, Step, quorum};
 use crate::cluster::Role;
 use crate::experiment::{Action, Experiment, Pool, Problem, Random, Selector};
 use crate::inject::Amount;
 
-/// How often a drawn action is moved or drawn anew when it would take away a majority.
+/// The number of attempts to find a random step that neither breaks the quorum nor conflicts with another step.
 const TRIES: usize = 200;
 
-/// Draws everything that is left to chance.
+/// Generates a plan by making all of the experiment's random choices.
 ///
 /// # Errors
-/// What does not fit these members: targets that match nothing, a majority that would be taken away.
-pub fn draw(experiment: &Experiment, seed: u64, census: &Census) -> Result<Plan, Vec<Problem>> {
-    let mut draft = Draft {
-        census,
-        lots: fastrand::Rng::with_seed(seed),
+/// If a target matches no member, or the plan would make a majority of the nodes unavailable without `allowQuorumLoss`.
+pub fn draw(experiment: &Experiment, seed: u64, roster: &Roster) -> Result<Plan, Vec<Problem>> {
+    let mut planner = Planner {
+        roster,
+        rng: fastrand::Rng::with_seed(seed),
         problems: Vec::new(),
         turns: BTreeMap::new(),
     };
     let allow_quorum_loss = experiment.frame.allow_quorum_loss;
     let mut steps = match experiment.random {
-        None => draft.as_written(&experiment.actions),
-        Some(random) => draft.out_of(&experiment.actions, random, allow_quorum_loss),
+        None => planner.as_written(&experiment.actions),
+        Some(random) => planner.at_random(&experiment.actions, random, allow_quorum_loss),
     };
     steps.sort_by_key(|step| step.at_ms);
-    if steps.is_empty() && draft.problems.is_empty() {
-        // Files whose counts or weights are 0 were refused when they were read.
-        let what = "random: nothing can be drawn, since each action would take away a majority of the nodes; aim at fewer, or say `allowQuorumLoss: true`";
-        draft.problems.push(Problem {
+    if steps.is_empty() && planner.problems.is_empty() {
+        // Validation has already rejected a count or total weight of 0, so the quorum rule must be the cause.
+        let what = "random: no action can be chosen, because each would make a majority of the nodes unavailable; target fewer nodes, or set `allowQuorumLoss: true`";
+        planner.problems.push(Problem {
             line: 0,
             what: what.to_owned(),
         });
     }
-    if !allow_quorum_loss && let Some((step, what)) = quorum::refusal(&steps, census) {
+    if !allow_quorum_loss && let Some((step, what)) = quorum::refusal(&steps, roster) {
         let action = experiment.actions.get(&step.action);
-        draft.problems.push(Problem {
+        planner.problems.push(Problem {
             line: action.map_or(0, |action| action.line),
             what,
         });
     }
-    if !draft.problems.is_empty() {
-        draft.problems.dedup();
-        return Err(draft.problems);
+    if !planner.problems.is_empty() {
+        planner.problems.dedup();
+        return Err(planner.problems);
     }
     Ok(Plan {
         name: experiment.name.clone(),
@@ -55,19 +55,19 @@ pub fn draw(experiment: &Experiment, seed: u64, census: &Census) -> Result<Plan,
     })
 }
 
-struct Draft<'a> {
-    census: &'a Census,
-    lots: fastrand::Rng,
+struct Planner<'a> {
+    roster: &'a Roster,
+    rng: fastrand::Rng,
     problems: Vec<Problem>,
-    /// The order in which members have their turn, for each action.
+    /// For each action that targets `each`, the order in which it visits the members.
     turns: BTreeMap<String, Vec<String>>,
 }
 
-impl Draft<'_> {
-    /// Every action at its time: after those that it waits for.
+impl Planner<'_> {
+    /// Schedules every action as the file specifies, after the actions in its `startAfter`.
     fn as_written(&mut self, actions: &BTreeMap<String, Action>) -> Vec<Step> {
         let (mut steps, mut ends) = (Vec::new(), BTreeMap::new());
-        // What waits for others comes when these are there; that nothing waits for itself was seen when the file was read.
+        // Each pass schedules the actions whose dependencies are scheduled. Validation has rejected cycles, so the loop ends.
         while ends.len() < actions.len() {
             for (name, action) in actions {
                 let after: Option<Vec<u64>> = action
@@ -92,8 +92,8 @@ impl Draft<'_> {
         steps
     }
 
-    /// So many actions out of those there are, at any time, of which none takes away a majority with the others.
-    fn out_of(
+    /// Schedules up to `random.count` actions, chosen by weight, at random times. Skips steps that conflict or would break the quorum.
+    fn at_random(
         &mut self,
         actions: &BTreeMap<String, Action>,
         random: Random,
@@ -107,10 +107,10 @@ impl Draft<'_> {
         let mut steps: Vec<Step> = Vec::new();
         for turn in 0..random.count as usize {
             for _ in 0..TRIES {
-                let Some((name, action)) = self.lots.choice(&menu).copied() else {
+                let Some((name, action)) = self.rng.choice(&menu).copied() else {
                     break;
                 };
-                let at = self.lots.u64(0..=within);
+                let at = self.rng.u64(0..=within);
                 let step = self.step(name, action, at, turn);
                 if !self.problems.is_empty() {
                     return steps;
@@ -121,7 +121,7 @@ impl Draft<'_> {
                 let mut with_it = steps.clone();
                 with_it.push(step);
                 with_it.sort_by_key(|step| step.at_ms);
-                if allow_quorum_loss || quorum::lost_by(&with_it, self.census).is_none() {
+                if allow_quorum_loss || quorum::lost_by(&with_it, self.roster).is_none() {
                     steps = with_it;
                     break;
                 }
@@ -148,7 +148,7 @@ impl Draft<'_> {
             return Chosen::Others;
         }
         let named = self.named(name, action.line, &selector.pool);
-        let Some(mut pool) = self.able(name, action, &selector.pool, named) else {
+        let Some(mut pool) = self.eligible(name, action, &selector.pool, named) else {
             return Chosen::Members(Vec::new());
         };
         if selector.pool == Pool::Leader {
@@ -156,15 +156,15 @@ impl Draft<'_> {
         }
         let (line, amount) = (action.line, selector.amount);
         if selector.pool == Pool::Followers {
-            self.lots.shuffle(&mut pool);
-            let there = pool.len().saturating_sub(1);
-            let count = self.enough(name, line, amount, there, "followers");
+            self.rng.shuffle(&mut pool);
+            let available = pool.len().saturating_sub(1);
+            let count = self.checked_count(name, line, amount, available, "followers");
             return Chosen::Followers { order: pool, count };
         }
         if selector.in_turn {
-            let lots = &mut self.lots;
+            let rng = &mut self.rng;
             let order = self.turns.entry(name.to_owned()).or_insert_with(|| {
-                lots.shuffle(&mut pool);
+                rng.shuffle(&mut pool);
                 pool
             });
             let next = order.get(turn % order.len().max(1)).cloned();
@@ -173,30 +173,30 @@ impl Draft<'_> {
         if amount == Amount::All && matches!(&selector.pool, Pool::Members(_)) {
             return Chosen::Members(pool);
         }
-        let count = self.enough(name, line, amount, pool.len(), "members");
-        self.lots.shuffle(&mut pool);
+        let count = self.checked_count(name, line, amount, pool.len(), "members");
+        self.rng.shuffle(&mut pool);
         pool.truncate(count);
         pool.sort_unstable();
         Chosen::Members(pool)
     }
 
-    /// All that a selector chooses from.
+    /// The names of the members in a pool.
     fn named(&mut self, name: &str, line: u64, pool: &Pool) -> Vec<String> {
-        let census = self.census;
+        let roster = self.roster;
         match pool {
-            Pool::Leader | Pool::Followers | Pool::Nodes => census.nodes.clone(),
-            Pool::Agents => census.agents.clone(),
-            Pool::All | Pool::Others => census.all(),
+            Pool::Leader | Pool::Followers | Pool::Nodes => roster.nodes.clone(),
+            Pool::Agents => roster.agents.clone(),
+            Pool::All | Pool::Others => roster.all(),
             Pool::Zone(zone) => {
-                let zones = census.zones();
+                let zones = roster.zones();
                 let drawn = zone
                     .clone()
-                    .or_else(|| self.lots.choice(&zones).cloned())
+                    .or_else(|| self.rng.choice(&zones).cloned())
                     .unwrap_or_default();
-                census.in_zone(&drawn)
+                roster.in_zone(&drawn)
             }
             Pool::Members(names) => {
-                if let Some(what) = census.lacks(names) {
+                if let Some(what) = roster.lacks(names) {
                     let what = format!("{name}: {what}");
                     self.problems.push(Problem { line, what });
                 }
@@ -205,9 +205,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Those of them that the action can be done to. In a zone there are nodes and agents, and the right ones are meant; whoever names the
-    /// wrong ones in another way is told.
-    fn able(
+    /// Keeps the members whose role suits the fault. A zone contains both roles, so its other members are dropped silently. In
+    /// any other pool, a member with the wrong role is an error.
+    fn eligible(
         &mut self,
         name: &str,
         action: &Action,
@@ -216,14 +216,14 @@ impl Draft<'_> {
     ) -> Option<Vec<String>> {
         let (wrong, kind, example) = match action.fault.only() {
             None => return Some(members),
-            Some(Role::Node) => (&self.census.agents, "nodes", "{nodes: COUNT(1)}"),
-            Some(Role::Agent) => (&self.census.nodes, "agents", "{agents: COUNT(1)}"),
+            Some(Role::Node) => (&self.roster.agents, "nodes", "{nodes: COUNT(1)}"),
+            Some(Role::Agent) => (&self.roster.nodes, "agents", "{agents: COUNT(1)}"),
         };
         if !matches!(pool, Pool::Zone(_))
             && let Some(first) = members.iter().find(|member| wrong.contains(member))
         {
             let what = format!(
-                "{name}: only {kind} can have this done to them ({}), and {first} is none; write `targets: {example}`",
+                "{name}: only {kind} support this fault ({}), so it cannot target {first}; write `targets: {example}`",
                 action.fault
             );
             let line = action.line;
@@ -234,14 +234,21 @@ impl Draft<'_> {
         Some(members)
     }
 
-    /// How many that is, if there are so many, and any.
-    fn enough(&mut self, name: &str, line: u64, amount: Amount, there: usize, what: &str) -> usize {
-        let count = amount.of(there);
-        if count == 0 || count > there {
+    /// Converts `amount` to a count. Reports an error if the count is 0 or exceeds the available members.
+    fn checked_count(
+        &mut self,
+        name: &str,
+        line: u64,
+        amount: Amount,
+        available: usize,
+        what: &str,
+    ) -> usize {
+        let count = amount.of(available);
+        if count == 0 || count > available {
             let what = format!(
-                "{name}: its targets match nothing: {amount} of {there} {what}; there are {} nodes and {} agents",
-                self.census.nodes.len(),
-                self.census.agents.len()
+                "{name}: its targets match nothing: {amount} of {available} {what}; there are {} nodes and {} agents",
+                self.roster.nodes.len(),
+                self.roster.agents.len()
             );
             self.problems.push(Problem { line, what });
         }
@@ -249,11 +256,12 @@ impl Draft<'_> {
     }
 
     fn ms(&mut self, span: crate::experiment::Span) -> u64 {
-        u64::try_from(span.draw(&mut self.lots).as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(span.draw(&mut self.rng).as_millis()).unwrap_or(u64::MAX)
     }
 }
 
-/// Whether a process would have to be killed that is down already, or the like: two faults of one member at a time are for files that say so.
+/// Whether two steps may affect the same member at the same time, such as killing a process that is already down. Only explicit
+/// schedules may contain such overlaps.
 fn clash(a: &Step, b: &Step) -> bool {
     let overlap = a.at_ms < b.end_ms() + 1_000 && b.at_ms < a.end_ms() + 1_000;
     let may_meet = match (&a.to, &b.to) {

@@ -1,10 +1,10 @@
-//! Plans: an experiment with everything drawn that is left to chance. A plan is written down before anything is done, and can be run again.
+//! A plan is an experiment with all random choices made. It is saved before the run starts, so that the run can be replayed.
 //!
-//! Only who leads is not known beforehand. So a plan says "the leader", or in which order to look for nodes that do not lead.
+//! Only the leader is not known in advance. A step can therefore target "the leader", or give an order in which to pick followers.
 
-mod census;
 mod draw;
 mod quorum;
+mod roster;
 #[cfg(test)]
 mod tests;
 
@@ -13,67 +13,67 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use census::Census;
 pub use draw::draw;
+pub use roster::Roster;
 
-use crate::experiment::Frame;
-use crate::inject::{Aim, Fault, Needs};
+use crate::experiment::Settings;
+use crate::inject::{Fault, FaultTargets, Needs};
 
-/// What will be done, to the millisecond.
+/// The exact fault schedule and the settings of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
     /// The experiment's name.
     pub name: String,
-    /// What it shows.
+    /// The experiment's description.
     pub description: String,
-    /// What its random choices were drawn from.
+    /// The seed from which the plan was generated.
     pub seed: u64,
-    /// What surrounds the faults.
-    pub frame: Frame,
-    /// In the order in which they begin.
+    /// The cluster size, workload and pass criteria.
+    pub frame: Settings,
+    /// The faults, ordered by start time.
     pub steps: Vec<Step>,
 }
 
-/// One fault at its time.
+/// One scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// The action that it comes from.
+    /// The name of the action that the step was generated from.
     pub action: String,
-    /// When it begins, counted from when the cluster was found to be well.
+    /// The start time, counted from when the cluster first passed its health probes.
     pub at_ms: u64,
-    /// How long it lasts.
+    /// How long the fault lasts.
     pub duration_ms: u64,
-    /// What is done.
+    /// The fault to inject.
     pub fault: Fault,
-    /// To whom.
+    /// The members to inject the fault into.
     pub to: Chosen,
-    /// Of faults between members: who the others are.
+    /// For a network fault, the members on the other side.
     pub from: Chosen,
 }
 
-/// Who was drawn.
+/// The members that a step targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Chosen {
-    /// These members.
+    /// The named members.
     Members(Vec<String>),
-    /// Whoever leads then.
+    /// The node that is the leader when the step begins.
     Leader,
-    /// The first so many in this order that do not lead then.
+    /// The first `count` nodes in `order` that are followers when the step begins.
     Followers {
         /// All nodes, shuffled.
         order: Vec<String>,
-        /// How many of them.
+        /// The number of followers to select.
         count: usize,
     },
-    /// All that are not on the other side.
+    /// For a network fault, all members that are not its targets.
     Others,
 }
 
 impl Plan {
-    /// What a cluster must be able to do for it.
+    /// The cluster features that the plan's faults require.
     #[must_use]
     pub fn needs(&self) -> Needs {
         self.steps.iter().fold(Needs::default(), |needs, step| {
@@ -81,7 +81,7 @@ impl Plan {
         })
     }
 
-    /// When the last fault is over.
+    /// The time at which the last fault ends.
     #[must_use]
     pub fn length(&self) -> Duration {
         Duration::from_millis(
@@ -93,23 +93,23 @@ impl Plan {
         )
     }
 
-    /// Refuses members that the plan was not drawn for: it may come from another cluster, or from another hand.
+    /// Validates the plan against a cluster's members. A replayed plan may come from another cluster, or may have been edited.
     ///
     /// # Errors
-    /// In words: nothing to do, a target that is not there, or a majority that would be taken away though the plan does not allow it.
-    pub fn must_fit(&self, census: &Census) -> Result<(), String> {
+    /// If the plan has no steps, targets an unknown member, or would break the quorum without `allowQuorumLoss`.
+    pub fn must_fit(&self, roster: &Roster) -> Result<(), String> {
         if self.steps.is_empty() {
             return Err(
-                "it has no steps, so that nothing would be done; `run` draws another".to_owned(),
+                "the plan has no steps; generate a new plan with `quorate-chaos run`".to_owned(),
             );
         }
         for step in &self.steps {
-            let lacks = |side: &Chosen| census.lacks(side.named());
+            let lacks = |side: &Chosen| roster.lacks(side.named());
             if let Some(what) = lacks(&step.to).or_else(|| lacks(&step.from)) {
                 return Err(format!("{}: {what}", step.action));
             }
         }
-        match quorum::refusal(&self.steps, census) {
+        match quorum::refusal(&self.steps, roster) {
             Some((_, what)) if !self.frame.allow_quorum_loss => Err(what),
             _ => Ok(()),
         }
@@ -117,30 +117,30 @@ impl Plan {
 }
 
 impl Step {
-    /// When it is over.
+    /// The time at which the fault ends.
     #[must_use]
     pub fn end_ms(&self) -> u64 {
         self.at_ms + self.duration_ms
     }
 
-    /// Whom it is done to, now that it is known who leads. Of nodes that follow, none is taken to which something else is being done.
+    /// Resolves the step's targets, given the current leader. Followers in `busy` are skipped, because they already have a fault.
     #[must_use]
-    pub fn aim(&self, leader: Option<&str>, all: &[String], busy: &[String]) -> Aim {
+    pub fn aim(&self, leader: Option<&str>, all: &[String], busy: &[String]) -> FaultTargets {
         let members = self.to.members(leader, all, busy);
         let peers = match self.fault {
             Fault::Partition { .. } => self.from.members(leader, all, &members),
-            // Without a list, what is sent to anybody suffers.
+            // Otherwise the peer list stays empty, and the fault affects all outgoing traffic.
             Fault::Link { .. } if self.from != Chosen::Others => {
                 self.from.members(leader, all, &members)
             }
             _ => Vec::new(),
         };
-        Aim { members, peers }
+        FaultTargets { members, peers }
     }
 }
 
 impl Chosen {
-    /// The members that it names, and so needs.
+    /// The members that are named explicitly and must therefore exist.
     fn named(&self) -> &[String] {
         match self {
             Self::Members(members) => members,
@@ -149,7 +149,8 @@ impl Chosen {
         }
     }
 
-    /// The members that are meant, as far as there is a choice none of those `except`. Without a leader, nobody leads and everybody follows.
+    /// Resolves the selection to member names. `Followers` and `Others` skip the members in `except`. Without a leader, every
+    /// node counts as a follower.
     fn members(&self, leader: Option<&str>, all: &[String], except: &[String]) -> Vec<String> {
         match self {
             Self::Members(members) => members.clone(),
@@ -174,14 +175,14 @@ impl fmt::Display for Chosen {
             Self::Members(members) => f.write_str(&members.join(" ")),
             Self::Leader => f.write_str("the leader"),
             Self::Followers { order, count } => {
-                write!(f, "{count} of {} that do not lead", order.join(" "))
+                write!(f, "the first {count} followers among {}", order.join(" "))
             }
             Self::Others => f.write_str("all others"),
         }
     }
 }
 
-/// A line for each step, as `--dry-run` prints it.
+/// Prints one line per step, as shown by `--dry-run`.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
@@ -210,3 +211,7 @@ impl fmt::Display for Plan {
         Ok(())
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::Roster as Census;

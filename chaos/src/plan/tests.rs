@@ -1,4 +1,4 @@
-//! What is drawn, and what is refused before anything is touched.
+//! Tests for generating and validating plans.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ fn experiment(text: &str) -> Experiment {
 }
 
 fn drawn(text: &str, seed: u64) -> Result<Plan, Vec<Problem>> {
-    draw(&experiment(text), seed, &Census::of_size(Size::default()))
+    draw(&experiment(text), seed, &Roster::of_size(Size::default()))
 }
 
-/// What a plan of these actions is refused for.
+/// The errors from generating a plan with these actions.
 fn refused(actions: &str) -> String {
     let problems = drawn(&format!("actions:\n{actions}"), 1).unwrap_err();
     problems
@@ -57,12 +57,12 @@ fn actions_wait_for_each_other_and_repeat() {
 fn a_majority_is_taken_away_only_if_the_file_says_so() {
     let three = "  cut: {actionId: cp:node-kill, targets: {nodes: COUNT(3)}}";
     assert!(
-        refused(three).contains("2: cut at 0.0 s: 3 of 5 nodes would be away"),
+        refused(three).contains("2: cut at 0.0 s: 3 of 5 nodes would be unavailable"),
         "{}",
         refused(three)
     );
     drawn(&format!("allowQuorumLoss: true\nactions:\n{three}"), 1).unwrap();
-    // Two and the leader, who may be a third.
+    // The faults hit two named nodes and the leader, which may be a third node.
     let overlap = "  a: {actionId: cp:power-cut, targets: {nodes: \"n1, n2\"}, duration: 9s}\n  b: {actionId: cp:node-pause, targets: {nodes: leader}, at: 5s}";
     assert!(
         refused(overlap).contains("3: b at 5.0 s"),
@@ -77,16 +77,19 @@ fn a_majority_is_taken_away_only_if_the_file_says_so() {
         "cp:link, targets: {nodes: nodes}, parameters: {rateKbit: 8}",
         "cp:cpu, targets: {nodes: nodes}, parameters: {percent: 1}",
     ] {
-        let said = refused(&format!("  a: {{actionId: {worse}}}"));
-        assert!(said.contains("of 5 nodes would be away"), "{worse}: {said}");
+        let message = refused(&format!("  a: {{actionId: {worse}}}"));
+        assert!(
+            message.contains("of 5 nodes would be unavailable"),
+            "{worse}: {message}"
+        );
     }
-    // Cut off from everybody, three of five are the majority, and the other two are away.
+    // Three partitioned nodes out of five still form a majority. Only the other two are unavailable.
     drawn(
         "actions:\n  cut: {actionId: cp:partition, targets: {nodes: COUNT(3)}}",
         1,
     )
     .unwrap();
-    // Whoever is slow still counts.
+    // A moderately slow node still counts towards the quorum.
     for slow in [
         "cp:link, targets: {nodes: nodes}, parameters: {latency: 20ms, rateKbit: 5000}",
         "cp:cpu, targets: {nodes: nodes}",
@@ -100,7 +103,7 @@ fn a_plan_that_does_nothing_is_refused() {
     let text = "random: {count: 3, within: 60s}\nactions:\n  a: {actionId: cp:node-kill, targets: {nodes: COUNT(3)}}";
     let problems = drawn(text, 1).unwrap_err();
     assert!(
-        problems[0].what.contains("nothing can be drawn"),
+        problems[0].what.contains("no action can be chosen"),
         "{problems:?}"
     );
     drawn(&format!("allowQuorumLoss: true\n{text}"), 1).unwrap();
@@ -114,18 +117,18 @@ fn targets_that_match_nothing_are_refused() {
         ("{zone: zone-x}", "match nothing"),
         ("{nodes: COUNT(5) of followers}", "5 of 4 followers"),
     ] {
-        let said = refused(&format!("  a: {{actionId: cp:cpu, targets: {target}}}"));
-        assert!(said.contains(hint), "{target}: {said}");
+        let message = refused(&format!("  a: {{actionId: cp:cpu, targets: {target}}}"));
+        assert!(message.contains(hint), "{target}: {message}");
     }
 }
 
 #[test]
-fn what_only_nodes_have_is_taken_from_nodes_only() {
+fn node_faults_target_only_nodes() {
     for id in ["cp:power-cut", "cp:clock", "cp:disk-full"] {
-        let said = refused(&format!("  a: {{actionId: {id}, targets: {{nodes: all}}}}"));
+        let message = refused(&format!("  a: {{actionId: {id}, targets: {{nodes: all}}}}"));
         assert!(
-            said.starts_with("2: a: only nodes") && said.contains("{nodes: COUNT(1)}"),
-            "{said}"
+            message.starts_with("2: a: only nodes") && message.contains("{nodes: COUNT(1)}"),
+            "{message}"
         );
         let zone = format!("actions:\n  a: {{actionId: {id}, targets: {{zone: zone-a}}}}");
         assert_eq!(drawn(&zone, 1).unwrap().steps[0].to.to_string(), "n1 n4");
@@ -153,8 +156,8 @@ fn tasks_are_counted_and_agents_are_named() {
 }
 
 #[test]
-fn who_leads_is_known_only_then() {
-    let all = Census::of_size(Size::default()).all();
+fn followers_are_resolved_at_run_time() {
+    let all = Roster::of_size(Size::default()).all();
     let plan = drawn(
         "actions:\n  a: {actionId: cp:partition, targets: {nodes: COUNT(2) of followers}}",
         7,
@@ -183,7 +186,7 @@ fn who_leads_is_known_only_then() {
 #[test]
 fn a_plan_from_elsewhere_has_to_fit_the_members_that_are_there() {
     let size = |nodes, agents| {
-        Census::of_size(Size {
+        Roster::of_size(Size {
             nodes,
             agents,
             ..Size::default()
@@ -192,8 +195,11 @@ fn a_plan_from_elsewhere_has_to_fit_the_members_that_are_there() {
     let plan = |actions: &str| drawn(&format!("actions:\n{actions}"), 1).unwrap();
     let two = plan("  cut: {actionId: cp:node-kill, targets: {nodes: \"n1, n2\"}}");
     two.must_fit(&size(5, 8)).unwrap();
-    let said = two.must_fit(&size(3, 8)).unwrap_err();
-    assert!(said.contains("2 of 3 nodes would be away"), "{said}");
+    let message = two.must_fit(&size(3, 8)).unwrap_err();
+    assert!(
+        message.contains("2 of 3 nodes would be unavailable"),
+        "{message}"
+    );
     let mut allowed = two;
     allowed.frame.allow_quorum_loss = true;
     allowed.must_fit(&size(3, 8)).unwrap();
@@ -203,7 +209,7 @@ fn a_plan_from_elsewhere_has_to_fit_the_members_that_are_there() {
         let plan = plan(&format!(
             "  a: {{actionId: cp:link, targets: {target}, parameters: {{latency: 20ms}}}}"
         ));
-        let said = plan.must_fit(&size(3, 4)).unwrap_err();
-        assert!(said.starts_with("a: there is no "), "{said}");
+        let message = plan.must_fit(&size(3, 4)).unwrap_err();
+        assert!(message.starts_with("a: there is no "), "{message}");
     }
 }

@@ -1,8 +1,8 @@
-//! The verdict as JUnit's XML, which every CI system collects: a promise is a test case.
+//! Renders a verdict as JUnit XML for CI systems. Each invariant is a test case.
 
 use std::fmt::Write as _;
 
-use quorate_judge::{Ruling, Verdict};
+use quorate_judge::{InvariantResult, Verdict};
 
 use super::svg::escape;
 
@@ -26,13 +26,13 @@ pub(super) fn render(verdict: &Verdict) -> String {
             let (message, again) = (escape(&first.to_string()), escape(&verdict.about.repeat));
             let _ = write!(
                 xml,
-                "><failure message=\"{message}\">again: {again}</failure></testcase>"
+                "><failure message=\"{message}\">To repeat the run: {again}</failure></testcase>"
             );
         } else if is_unseen(ruling) {
             let why = if ruling.lacks_hosts {
-                "what runs on the hosts was not looked at"
+                "the containers on the hosts were not checked"
             } else {
-                "there was nothing to judge"
+                "the run had no events to check"
             };
             let _ = write!(xml, "><skipped message=\"{why}\"/></testcase>");
         } else {
@@ -44,7 +44,7 @@ pub(super) fn render(verdict: &Verdict) -> String {
     xml
 }
 
-fn is_unseen(ruling: &Ruling) -> bool {
+fn is_unseen(ruling: &InvariantResult) -> bool {
     matches!(ruling.word(), "not seen" | "in part")
 }
 
@@ -52,18 +52,18 @@ fn is_unseen(ruling: &Ruling) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use quorate_judge::Court;
-    use quorate_judge::promises::Broken;
+    use quorate_judge::Checker;
+    use quorate_judge::invariants::Violation;
 
     use super::*;
 
     #[test]
-    fn a_broken_promise_is_a_failure_with_its_words() {
-        let mut verdict = Court::default().close();
+    fn a_violation_is_a_failed_test_case() {
+        let mut verdict = Checker::default().close();
         let ruling = &mut verdict.rulings[0];
         ruling.broken = 1;
-        ruling.findings.push(Broken {
-            promise: ruling.name,
+        ruling.findings.push(Violation {
+            invariant: ruling.name,
             at: Duration::from_secs(3),
             node: None,
             what: "a < b".into(),
@@ -74,6 +74,6 @@ mod tests {
             xml.contains("I1 durability broken at 3.000 s: a &lt; b"),
             "{xml}"
         );
-        assert!(xml.contains("there was nothing to judge"), "{xml}");
+        assert!(xml.contains("the run had no events to check"), "{xml}");
     }
 }

@@ -1,131 +1,132 @@
-//! From the history of a run to a verdict, and from both to what people and programs read: a page, JSON, JUnit's XML.
+//! Checks the history of a run and writes the results as HTML, JSON and JUnit XML.
 
 mod around;
+mod chart_data;
+mod failure;
 mod junit;
 mod page;
-mod picture;
 mod svg;
 mod timeline;
-mod trouble;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use quorate_judge::history::{Events, HISTORY_FILE, HistoryError};
-use quorate_judge::promises::{Broken, TABLE};
-use quorate_judge::{Court, Verdict};
+use quorate_judge::invariants::{TABLE, Violation};
+use quorate_judge::{Checker, Verdict};
 use serde_json::Value;
 
-pub use trouble::Trouble;
+pub use failure::RunFailure;
 
-use picture::Picture;
-use trouble::{Troubles, is_of_run};
+use chart_data::ChartData;
+use failure::{RunFailures, is_of_run};
 
-/// The page's name in the directory of a run.
+/// The name of the HTML report in a run's output directory.
 pub const PAGE_FILE: &str = "report.html";
-/// What was planned.
+/// The name of the saved plan.
 pub const PLAN_FILE: &str = "plan.json";
-/// The verdict for programs.
+/// The name of the JSON verdict.
 pub const VERDICT_FILE: &str = "verdict.json";
-/// The verdict for whoever collects test results.
+/// The name of the JUnit XML verdict.
 pub const JUNIT_FILE: &str = "junit.xml";
 
-/// A run could not be judged or reported.
+/// An error while checking a run or writing its report.
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
     /// There is no history, or it is damaged.
-    #[error("read {}", path.display())]
+    #[error("cannot read {}", path.display())]
     History {
-        /// Where it should be.
+        /// The path of the history file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: HistoryError,
     },
     /// A file could not be written.
-    #[error("write {}", path.display())]
+    #[error("cannot write {}", path.display())]
     Write {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// What came of a run.
+/// The result of a run.
 pub struct Outcome {
-    /// What is said about promises, and about the run itself.
+    /// The results of the invariants, and of the checks on the run itself.
     pub verdict: Verdict,
-    /// What went wrong apart from promises.
-    pub troubles: Vec<Trouble>,
+    /// Failures other than invariant violations.
+    pub troubles: Vec<RunFailure>,
 }
 
 impl Outcome {
-    /// The first promise that was broken. What is wrong with the run itself is not among them.
+    /// The earliest invariant violation. Failures of the run itself are excluded.
     #[must_use]
-    pub fn first_broken(&self) -> Option<&Broken> {
+    pub fn first_broken(&self) -> Option<&Violation> {
         let rulings = self.verdict.rulings.iter();
-        let promises = rulings.filter(|ruling| !is_of_run(ruling));
-        promises
+        let invariants = rulings.filter(|ruling| !is_of_run(ruling));
+        invariants
             .flat_map(|ruling| &ruling.findings)
             .min_by_key(|broken| broken.at)
     }
 }
 
-/// Judges the run whose history is in a directory, by the promises that its plan names.
+/// Checks the history in `directory` against the invariants that the run's plan selects.
 ///
 /// # Errors
 /// [`ReportError::History`].
 pub fn judge(directory: &Path) -> Result<Outcome, ReportError> {
-    let (mut court, mut troubles) = (Court::default(), Troubles::default());
+    let (mut checker, mut troubles) = (Checker::default(), RunFailures::default());
     each(directory, |event| {
         troubles.take(&event);
-        court.take(event);
+        checker.take(event);
     })?;
-    let mut verdict = court.close();
+    let mut verdict = checker.close();
     keep_named(&mut verdict, &named(directory));
     let (rulings, troubles) = troubles.close();
     verdict.rulings.extend(rulings);
     Ok(Outcome { verdict, troubles })
 }
 
-/// Refuses names that no promise has.
+/// Validates a list of invariant names.
 ///
 /// # Errors
-/// In words, with the names that there are.
-pub fn must_be_known(promises: &[String]) -> Result<(), String> {
+/// If a name is unknown. The message lists the valid names.
+pub fn must_be_known(invariants: &[String]) -> Result<(), String> {
     let is_known = |name: &&String| TABLE.iter().any(|row| row.name == name.as_str());
-    let Some(unknown) = promises.iter().find(|name| !is_known(name)) else {
+    let Some(unknown) = invariants.iter().find(|name| !is_known(name)) else {
         return Ok(());
     };
     let names: Vec<&str> = TABLE.iter().map(|row| row.name).collect();
     let names = names.join(", ");
     Err(format!(
-        "check: there is no promise {unknown:?}; there are {names}"
+        "check: there is no invariant {unknown:?}; choose from: {names}"
     ))
 }
 
-/// The promises that the run's plan names. Histories without a plan are judged by all, and so are those whose plan is from another version.
+/// The invariant names in the run's plan. The list is empty, which selects all invariants, if the plan is missing or has another
+/// version's format.
 fn named(directory: &Path) -> Vec<String> {
     let text = fs::read(directory.join(PLAN_FILE)).unwrap_or_default();
     let plan: Value = serde_json::from_slice(&text).unwrap_or_default();
     serde_json::from_value(plan["frame"]["check"].clone()).unwrap_or_default()
 }
 
-/// Where none is named, all are meant.
+/// Keeps only the results of the named invariants. An empty list keeps all results.
 fn keep_named(verdict: &mut Verdict, names: &[String]) {
     let is_named = |name: &str| names.is_empty() || names.iter().any(|one| one == name);
     verdict.rulings.retain(|ruling| is_named(ruling.name));
 }
 
-/// Writes the page, the JSON and the XML of a judged run into its directory. Gives the page's path.
+/// Writes the HTML, JSON and XML reports into a run's directory. Returns the path of the HTML report.
 ///
 /// # Errors
 /// See [`ReportError`].
 pub fn write(directory: &Path, verdict: &Verdict) -> Result<PathBuf, ReportError> {
-    let mut picture = Picture::new(verdict);
-    each(directory, |event| picture.take(event))?;
-    let page = page::render(verdict, &picture.finish());
+    let mut chart_data = ChartData::new(verdict);
+    each(directory, |event| chart_data.take(event))?;
+    let page = page::render(verdict, &chart_data.finish());
     let json = serde_json::to_string_pretty(verdict).expect("a verdict is plain data");
     let files = [
         (PAGE_FILE, page),
@@ -155,6 +156,10 @@ fn each(
     Ok(())
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::RunFailure as Trouble;
+
 #[cfg(test)]
 mod tests {
     use quorate_core::ids::NodeId;
@@ -164,11 +169,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_promises_that_are_named_are_judged() {
+    fn only_selected_invariants_are_reported() {
         let count = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
             must_be_known(&names).unwrap();
-            let mut verdict = Court::default().close();
+            let mut verdict = Checker::default().close();
             keep_named(&mut verdict, &names);
             verdict.rulings.len()
         };
@@ -179,10 +184,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_effect_fails_though_every_promise_was_kept() {
+    fn a_fault_without_effect_fails_the_run() {
         let folder = tempfile::tempdir().unwrap();
         let recorder = quorate_judge::history::Recorder::create(folder.path()).unwrap();
-        recorder.note(Trouble::NoEffect("kill: 0 ms down".to_owned()).event());
+        recorder.note(RunFailure::NoEffect("kill: 0 ms down".to_owned()).event());
         recorder.finish().unwrap();
         let outcome = judge(folder.path()).unwrap();
         assert_eq!(outcome.first_broken(), None);
@@ -192,10 +197,10 @@ mod tests {
         assert!(read(JUNIT_FILE).contains("failures=\"1\""));
         assert!(read(PAGE_FILE).contains("the run failed"));
     }
-    /// A run at whose end one task runs.
+    /// The verdict of a run that ends with one running task.
     fn at_rest(hides_containers: bool) -> Verdict {
         let task = json!({ "taskArn": "t1", "containerInstanceArn": "mi-1", "lastStatus": "RUNNING", "desiredStatus": "RUNNING" });
-        let told = [
+        let events = [
             What::Run {
                 name: "small".into(),
                 seed: 7,
@@ -223,25 +228,21 @@ mod tests {
                 index: Some(5),
             },
         ];
-        let mut court = Court::default();
-        for (at_us, what) in (1..).zip(told) {
-            court.take(Event { at_us, what });
+        let mut checker = Checker::default();
+        for (at_us, what) in (1..).zip(events) {
+            checker.take(Event { at_us, what });
         }
-        court.close()
+        checker.close()
     }
 
     #[test]
-    fn promises_about_hosts_that_nobody_saw_are_not_called_kept() {
+    fn unobserved_containers_are_reported_as_unchecked() {
         for (hides_containers, expected, end) in [
-            (
-                false,
-                ["kept", "not seen", "kept"],
-                "every promise was kept",
-            ),
+            (false, ["kept", "not seen", "kept"], "All invariants held."),
             (
                 true,
                 ["in part", "not seen", "in part"],
-                "was not looked at",
+                "were not checked.",
             ),
         ] {
             let verdict = at_rest(hides_containers);
@@ -251,10 +252,10 @@ mod tests {
             });
             assert_eq!(words, expected);
             assert!(verdict.to_string().ends_with(end), "{verdict}");
-            let page = page::render(&verdict, &Picture::new(&verdict).finish());
-            assert_eq!(page.contains("every promise kept"), !hides_containers);
+            let page = page::render(&verdict, &ChartData::new(&verdict).finish());
+            assert_eq!(page.contains("all invariants held"), !hides_containers);
             let xml = junit::render(&verdict);
-            assert_eq!(xml.contains("hosts was not looked at"), hides_containers);
+            assert_eq!(xml.contains("hosts were not checked"), hides_containers);
         }
     }
 }

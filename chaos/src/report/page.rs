@@ -1,32 +1,32 @@
-//! The page: what came of the run in a line, the run over time, every promise. One file, which needs nothing from anywhere.
+//! Renders the HTML report: a summary, a timeline, and tables of the invariants and faults. The page loads no external resources.
 
 use std::fmt::Write as _;
 
 use jiff::Timestamp;
-use quorate_judge::{Ruling, Verdict};
+use quorate_judge::{InvariantResult, Verdict};
 
-use super::picture::{Fault, Picture, quantile};
+use super::chart_data::{ChartData, Fault, quantile};
+use super::failure::is_of_run;
 use super::svg::escape;
 use super::timeline::{self, clock};
-use super::trouble::is_of_run;
 
 const STYLE: &str = include_str!("style.css");
 
-/// Faults that are listed one by one; a long run has thousands.
+/// The most faults listed in the table. A long run has thousands.
 const FAULTS_LISTED: usize = 200;
 
-pub(super) fn render(verdict: &Verdict, picture: &Picture) -> String {
+pub(super) fn render(verdict: &Verdict, chart_data: &ChartData) -> String {
     let name = escape(&verdict.about.name);
     let is_kept = verdict.is_kept();
     let mut broken = verdict.rulings.iter().filter(|ruling| ruling.broken > 0);
     let (class, word) = if is_kept && verdict.lacks_hosts() {
-        ("unseen", "nothing broken, hosts not looked at")
+        ("unseen", "no violations, containers not checked")
     } else if is_kept {
-        ("kept", "every promise kept")
+        ("kept", "all invariants held")
     } else if broken.all(is_of_run) {
         ("broken", "the run failed")
     } else {
-        ("broken", "promises broken")
+        ("broken", "invariants broken")
     };
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
@@ -35,23 +35,23 @@ pub(super) fn render(verdict: &Verdict, picture: &Picture) -> String {
          <header><h1>{name}</h1><span class=\"badge {class}\">{word}</span></header>\n"
     );
     page.push_str(&about(verdict));
-    page.push_str(&figures(verdict, picture));
+    page.push_str(&figures(verdict, chart_data));
     if !is_kept {
-        page.push_str(&first_broken(verdict, picture));
+        page.push_str(&first_broken(verdict, chart_data));
     }
-    page.push_str("<h2>The run</h2>\n");
+    page.push_str("<h2>Timeline</h2>\n");
     page.push_str(LEGEND);
-    page.push_str(&timeline::render(picture, verdict));
-    page.push_str(&promises(verdict));
-    page.push_str(&faults(&picture.faults));
+    page.push_str(&timeline::render(chart_data, verdict));
+    page.push_str(&invariants(verdict));
+    page.push_str(&faults(&chart_data.faults));
     page.push_str("</body>\n</html>\n");
     page
 }
 
 const LEGEND: &str = "<p class=\"legend\"><span><i class=\"succeeded\"></i>succeeded</span><span><i class=\"refused\"></i>refused</span>\
     <span><i class=\"failed\"></i>failed or unanswered</span><span><i class=\"half\"></i>median latency</span>\
-    <span><i class=\"most\"></i>99 of 100 are faster</span><span><i class=\"running\"></i>tasks of services that run</span>\
-    <span><i class=\"desired\"></i>that are wanted</span><span><i class=\"leader\"></i>leads, a colour a term</span>\
+    <span><i class=\"most\"></i>99th percentile latency</span><span><i class=\"running\"></i>running service tasks</span>\
+    <span><i class=\"desired\"></i>desired tasks</span><span><i class=\"leader\"></i>leader (one colour per term)</span>\
     <span><i class=\"down\"></i>down</span><span><i class=\"fault\"></i>fault</span></p>\n";
 
 fn about(verdict: &Verdict) -> String {
@@ -64,13 +64,13 @@ fn about(verdict: &Verdict) -> String {
     let lasted = clock(verdict.lasted_s as u64);
     let (nodes, agents, seed) = (about.nodes, about.agents, about.seed);
     format!(
-        "<p class=\"about\">{began}{lasted} long, {nodes} nodes, {agents} agents, seed {seed}. Again: <code>{}</code></p>\n",
+        "<p class=\"about\">{began}{lasted} long, {nodes} nodes, {agents} agents, seed {seed}. To repeat the run: <code>{}</code></p>\n",
         escape(&about.repeat)
     )
 }
 
-/// The figures that people ask for first.
-fn figures(verdict: &Verdict, picture: &Picture) -> String {
+/// Renders the summary tiles at the top of the page.
+fn figures(verdict: &Verdict, chart_data: &ChartData) -> String {
     let counts = &verdict.counts;
     let lost = counts.failed + counts.not_sent + counts.unanswered;
     let share = 100.0 * lost as f64 / counts.calls.max(1) as f64;
@@ -87,7 +87,7 @@ fn figures(verdict: &Verdict, picture: &Picture) -> String {
             "calls",
             grouped(counts.calls),
             format!(
-                "{:.0} a second",
+                "{:.0} per second",
                 counts.calls as f64 / verdict.lasted_s.max(1.0)
             ),
         ),
@@ -98,10 +98,10 @@ fn figures(verdict: &Verdict, picture: &Picture) -> String {
         ),
         (
             "median latency",
-            millis(quantile(&picture.latencies_us, 50)),
+            millis(quantile(&chart_data.latencies_us, 50)),
             format!(
-                "99 of 100 within {}",
-                millis(quantile(&picture.latencies_us, 99))
+                "99th percentile: {}",
+                millis(quantile(&chart_data.latencies_us, 99))
             ),
         ),
         ("faults", grouped(faults), kinds.join(", ")),
@@ -111,9 +111,9 @@ fn figures(verdict: &Verdict, picture: &Picture) -> String {
             "started on the hosts".to_owned(),
         ),
         (
-            "promises kept",
+            "invariants held",
             format!("{} of {seen}", seen - broken.min(seen)),
-            "that had anything to judge".to_owned(),
+            "of those that the run exercised".to_owned(),
         ),
     ];
     let mut html = String::from("<dl class=\"figures\">\n");
@@ -128,16 +128,16 @@ fn figures(verdict: &Verdict, picture: &Picture) -> String {
     html
 }
 
-fn first_broken(verdict: &Verdict, picture: &Picture) -> String {
+fn first_broken(verdict: &Verdict, chart_data: &ChartData) -> String {
     let Some(first) = verdict.first_broken() else {
         return String::new();
     };
     let mut html = format!(
-        "<section class=\"first\"><h2>What went wrong first</h2>\n<p>{}</p>\n<table class=\"around\">\n",
+        "<section class=\"first\"><h2>First failure</h2>\n<p>{}</p>\n<table class=\"around\">\n",
         escape(&first.to_string())
     );
     let mut was_before = true;
-    for (at_us, text, is_before) in picture.around.lines() {
+    for (at_us, text, is_before) in chart_data.around.lines() {
         let class = if was_before && !is_before {
             " class=\"after\""
         } else {
@@ -155,12 +155,12 @@ fn first_broken(verdict: &Verdict, picture: &Picture) -> String {
     html
 }
 
-fn promises(verdict: &Verdict) -> String {
+fn invariants(verdict: &Verdict) -> String {
     let mut html = String::from(
-        "<h2>Promises</h2>\n<table class=\"promises\">\n<thead><tr><th></th><th>promise</th><th>what it says</th><th class=\"number\">judged</th></tr></thead>\n",
+        "<h2>Invariants</h2>\n<table class=\"invariants\">\n<thead><tr><th></th><th>invariant</th><th>description</th><th class=\"number\">checks</th></tr></thead>\n",
     );
     for ruling in &verdict.rulings {
-        let Ruling {
+        let InvariantResult {
             name,
             says,
             leaves_out,
@@ -177,18 +177,18 @@ fn promises(verdict: &Verdict) -> String {
         };
         let _ = writeln!(
             html,
-            "<tr><td><span class=\"badge {class}\">{word}</span></td><td class=\"name\">{}</td><td>{}<small>Leaves out: {}</small>",
+            "<tr><td><span class=\"badge {class}\">{word}</span></td><td class=\"name\">{}</td><td>{}<small>Not checked: {}</small>",
             escape(name),
             escape(says),
             escape(leaves_out)
         );
         if *lacks_hosts {
-            html.push_str("<small>What runs on the hosts was not looked at</small>");
+            html.push_str("<small>The containers on the hosts were not checked</small>");
         }
         if *broken > 0 {
             let _ = write!(
                 html,
-                "<details><summary>how ({})</summary><ul>",
+                "<details><summary>violations ({})</summary><ul>",
                 grouped(*broken)
             );
             for finding in findings {
@@ -198,11 +198,7 @@ fn promises(verdict: &Verdict) -> String {
         }
         let _ = write!(html, "</td><td class=\"number\">{}", grouped(*looked));
         if *passed_over > 0 {
-            let _ = write!(
-                html,
-                "<small>and {} passed over</small>",
-                grouped(*passed_over)
-            );
+            let _ = write!(html, "<small>and {} skipped</small>", grouped(*passed_over));
         }
         html.push_str("</td></tr>\n");
     }
@@ -215,7 +211,7 @@ fn faults(faults: &[Fault]) -> String {
         return String::new();
     }
     let mut html = String::from(
-        "<h2>Faults</h2>\n<table class=\"faults\">\n<thead><tr><th class=\"number\">at</th><th>fault</th><th>members</th><th class=\"number\">for</th><th>what shows that it had an effect</th></tr></thead>\n",
+        "<h2>Faults</h2>\n<table class=\"faults\">\n<thead><tr><th class=\"number\">start</th><th>fault</th><th>members</th><th class=\"number\">duration</th><th>measured effect</th></tr></thead>\n",
     );
     for fault in faults.iter().take(FAULTS_LISTED) {
         let lasted = match fault.to_us {
@@ -236,14 +232,14 @@ fn faults(faults: &[Fault]) -> String {
     if faults.len() > FAULTS_LISTED {
         let _ = writeln!(
             html,
-            "<p>And {} more; the history has them.</p>",
+            "<p>{} more faults are listed in history.jsonl.</p>",
             faults.len() - FAULTS_LISTED
         );
     }
     html
 }
 
-/// A number in groups of three digits.
+/// Formats a number with thousands separators.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
@@ -266,7 +262,7 @@ fn millis(us: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_judge::Court;
+    use quorate_judge::Checker;
 
     use super::*;
 
@@ -283,9 +279,9 @@ mod tests {
     }
 
     #[test]
-    fn the_page_needs_nothing_from_anywhere() {
-        let verdict = Court::default().close();
-        let page = render(&verdict, &Picture::new(&verdict).finish());
+    fn the_page_loads_no_external_resources() {
+        let verdict = Checker::default().close();
+        let page = render(&verdict, &ChartData::new(&verdict).finish());
         for outside in ["http:", "https:", "src=", "<link", "@import", "url("] {
             assert!(!page.contains(outside), "{outside}");
         }

@@ -1,18 +1,18 @@
-//! A few strokes of SVG. Colours are classes: the page's style decides them, for light and for dark.
+//! A minimal SVG builder. Elements have CSS classes, and the page's stylesheet sets their colours for light and dark mode.
 
 use std::fmt::Write as _;
 
-/// A drawing while it is made.
+/// An SVG image under construction.
 #[derive(Default)]
 pub(super) struct Svg {
     text: String,
 }
 
-/// A layer of a drawing: what is laid there is behind all that was drawn later.
+/// A position in the drawing order. Elements inserted there appear behind all elements that were added later.
 #[derive(Clone, Copy)]
-pub(super) struct Ground(usize);
+pub(super) struct Layer(usize);
 
-/// Where something is, in pixels.
+/// A rectangle's position and size, in pixels.
 #[derive(Clone, Copy)]
 pub(super) struct Area {
     pub(super) x: f64,
@@ -22,7 +22,7 @@ pub(super) struct Area {
 }
 
 impl Svg {
-    /// A rectangle, with a text that is shown when it is pointed at.
+    /// Draws a rectangle with `title` as its tooltip.
     pub(super) fn rect(&mut self, class: &str, area: Area, title: &str) {
         let Area {
             x,
@@ -59,7 +59,7 @@ impl Svg {
         );
     }
 
-    /// A line through points. Where one is missing, it is interrupted.
+    /// Draws a line through the points. A `None` leaves a gap.
     pub(super) fn path(&mut self, class: &str, points: impl Iterator<Item = Option<(f64, f64)>>) {
         let mut data = String::new();
         let mut is_down = false;
@@ -73,17 +73,17 @@ impl Svg {
         let _ = writeln!(self.text, "<path class=\"{class}\" d=\"{data}\"/>");
     }
 
-    /// The layer that is drawn next.
-    pub(super) fn ground(&self) -> Ground {
-        Ground(self.text.len())
+    /// The current position in the drawing order.
+    pub(super) fn layer(&self) -> Layer {
+        Layer(self.text.len())
     }
 
-    /// Lays a drawing on a layer that others have covered since.
-    pub(super) fn lay(&mut self, ground: Ground, other: Self) {
-        self.text.insert_str(ground.0, &other.text);
+    /// Inserts the elements of `other` at an earlier position in the drawing order.
+    pub(super) fn insert_at(&mut self, layer: Layer, other: Self) {
+        self.text.insert_str(layer.0, &other.text);
     }
 
-    /// The whole drawing.
+    /// Returns the complete `<svg>` element.
     pub(super) fn finish(self, width: f64, height: f64, label: &str) -> String {
         format!(
             "<svg viewBox=\"0 0 {width:.0} {height:.0}\" role=\"img\" aria-label=\"{}\">\n{}</svg>\n",
@@ -93,7 +93,7 @@ impl Svg {
     }
 }
 
-/// A text between tags, or in an attribute.
+/// Escapes text for use as element content or as an attribute value.
 pub(super) fn escape(text: &str) -> String {
     // Neither XML nor HTML can hold control characters, even escaped.
     quick_xml::escape::escape(
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_members_say_cannot_break_the_page() {
+    fn markup_and_control_characters_are_escaped() {
         assert_eq!(
             escape("<b a=\"1\">&\u{1b}"),
             "&lt;b a=&quot;1&quot;&gt;&amp; "

@@ -1,43 +1,43 @@
-//! The picture of a whole run on one axis of time: faults, calls, latencies, services, and a lane for each node and agent.
+//! Draws the report's timeline as SVG: faults, calls, latencies, service tasks, and a lane for each member, all on one time axis.
 
 use quorate_judge::Verdict;
 use quorate_judge::history::Phase;
 
-use super::picture::{Bucket, Fault, Picture};
-use super::svg::{Area, Ground, Svg};
+use super::chart_data::{Bucket, ChartData, Fault};
+use super::svg::{Area, Layer, Svg};
 
-/// The page is made for windows of 1280 pixels.
+/// The timeline's width, chosen to fit a window of 1280 pixels.
 const WIDTH: f64 = 1184.0;
-/// Room for the names of lanes and scales.
+/// The left margin, for lane names and axis labels.
 const LEFT: f64 = 100.0;
 const RIGHT: f64 = 4.0;
 const CHART: f64 = 76.0;
 const LANE: f64 = 16.0;
 const GAP: f64 = 22.0;
-/// Rows of faults that overlap; more share the last.
+/// The most rows used for overlapping faults. Further faults share the last row.
 const FAULT_ROWS: usize = 4;
-/// Colours of terms, before they begin anew.
+/// The number of colours that Raft terms cycle through.
 const TERM_COLOURS: u64 = 6;
-/// Latencies are shown from here on, in powers of ten.
+/// The bottom of the logarithmic latency axis.
 const LATENCY_LEAST_US: f64 = 1000.0;
 const LATENCY_DECADES: f64 = 4.0;
-/// Width of a letter, roughly.
+/// The approximate width of a character, in pixels.
 const LETTER: f64 = 6.2;
 
-/// Draws it.
-pub(super) fn render(picture: &Picture, verdict: &Verdict) -> String {
+/// Renders the timeline as an `<svg>` element.
+pub(super) fn render(chart_data: &ChartData, verdict: &Verdict) -> String {
     let mut timeline = Timeline {
-        picture,
+        chart_data,
         svg: Svg::default(),
         y: 0.0,
     };
     timeline.axis();
     timeline.faults();
-    let (top, ground) = (timeline.y, timeline.svg.ground());
+    let (top, layer) = (timeline.y, timeline.svg.layer());
     timeline.calls();
     timeline.latencies();
     timeline.services();
-    timeline.bands(top, ground);
+    timeline.bands(top, layer);
     timeline.nodes(verdict.about.nodes);
     timeline.agents(verdict.about.agents);
     if let Some(broken) = verdict.first_broken() {
@@ -49,22 +49,22 @@ pub(super) fn render(picture: &Picture, verdict: &Verdict) -> String {
 }
 
 struct Timeline<'a> {
-    picture: &'a Picture,
+    chart_data: &'a ChartData,
     svg: Svg,
-    /// Where the next row begins.
+    /// The vertical position of the next row.
     y: f64,
 }
 
 impl Timeline<'_> {
     fn x(&self, at_us: u64) -> f64 {
-        let part = at_us.min(self.picture.length_us) as f64 / self.picture.length_us as f64;
+        let part = at_us.min(self.chart_data.length_us) as f64 / self.chart_data.length_us as f64;
         LEFT + part * (WIDTH - LEFT - RIGHT)
     }
 
-    /// A span of time in a row that begins at `y`.
+    /// The rectangle for a time interval in the row at `y`.
     fn span(&self, (from_us, to_us): (u64, u64), y: f64, height: f64) -> Area {
         let x = self.x(from_us);
-        // What is too short to be seen is there all the same.
+        // A minimum width keeps very short intervals visible.
         let width = (self.x(to_us) - x).max(1.5);
         Area {
             x,
@@ -75,7 +75,7 @@ impl Timeline<'_> {
     }
 
     fn axis(&mut self) {
-        let seconds = self.picture.length_us / 1_000_000;
+        let seconds = self.chart_data.length_us / 1_000_000;
         let steps = [
             1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14_400,
         ];
@@ -89,9 +89,9 @@ impl Timeline<'_> {
         }
         self.y = 18.0;
         self.label("phase", 0.0);
-        let ends = self.picture.phases.iter().skip(1).map(|(at, _)| *at);
-        let ends = ends.chain([self.picture.length_us]);
-        for ((from_us, phase), to_us) in self.picture.phases.iter().zip(ends) {
+        let ends = self.chart_data.phases.iter().skip(1).map(|(at, _)| *at);
+        let ends = ends.chain([self.chart_data.length_us]);
+        for ((from_us, phase), to_us) in self.chart_data.phases.iter().zip(ends) {
             let area = self.span((*from_us, to_us), self.y, LANE - 4.0);
             let name = match phase {
                 Phase::Steady => "steady",
@@ -106,7 +106,7 @@ impl Timeline<'_> {
         self.y += LANE + 2.0;
     }
 
-    /// A text in a bar, if there is room for it.
+    /// Writes a label inside a bar, if it fits.
     fn inside(&mut self, area: Area, text: &str) {
         if text.len() as f64 * LETTER + 8.0 < area.width {
             self.svg
@@ -119,13 +119,13 @@ impl Timeline<'_> {
     }
 
     fn faults(&mut self) {
-        if self.picture.faults.is_empty() {
+        if self.chart_data.faults.is_empty() {
             return;
         }
         self.label("faults", 0.0);
         let mut free_from = [0_u64; FAULT_ROWS];
         let mut rows = 0;
-        for fault in &self.picture.faults {
+        for fault in &self.chart_data.faults {
             let row = free_from.iter().position(|free| *free <= fault.from_us);
             let row = row.unwrap_or(FAULT_ROWS - 1);
             free_from[row] = free_from[row].max(fault.to_us);
@@ -135,28 +135,28 @@ impl Timeline<'_> {
                 self.y + row as f64 * LANE,
                 LANE - 3.0,
             );
-            self.svg.rect("fault", area, &told(fault));
+            self.svg.rect("fault", area, &tooltip(fault));
             self.inside(area, &fault.action);
         }
         self.y += rows as f64 * LANE + 4.0;
     }
 
-    /// Calls a second, by what came of them.
+    /// Draws the calls per second, stacked by outcome.
     fn calls(&mut self) {
-        let per_second = 1e6 / self.picture.bucket_us as f64;
+        let per_second = 1e6 / self.chart_data.bucket_us as f64;
         let all = |bucket: &Bucket| {
             f64::from(bucket.succeeded + bucket.refused + bucket.failed) * per_second
         };
-        let most = self.picture.buckets.iter().map(all).fold(1.0, f64::max);
+        let most = self.chart_data.buckets.iter().map(all).fold(1.0, f64::max);
         let top = round_up(most);
         let base = self.chart(
             "calls/s",
             &[(top, number(top)), (0.0, "0".into())],
             |value| value / top,
         );
-        for (place, bucket) in self.picture.buckets.iter().enumerate() {
-            let from_us = place as u64 * self.picture.bucket_us;
-            let area = self.span((from_us, from_us + self.picture.bucket_us), 0.0, 0.0);
+        for (place, bucket) in self.chart_data.buckets.iter().enumerate() {
+            let from_us = place as u64 * self.chart_data.bucket_us;
+            let area = self.span((from_us, from_us + self.chart_data.bucket_us), 0.0, 0.0);
             let title = format!(
                 "{}: {} succeeded, {} refused, {} failed or unanswered",
                 clock(from_us / 1_000_000),
@@ -189,7 +189,7 @@ impl Timeline<'_> {
         }
     }
 
-    /// Half of the calls, and all but one in a hundred, are answered within this time.
+    /// Draws the median and 99th percentile latencies.
     fn latencies(&mut self) {
         let part =
             |us: f64| (us.max(LATENCY_LEAST_US) / LATENCY_LEAST_US).log10() / LATENCY_DECADES;
@@ -202,25 +202,29 @@ impl Timeline<'_> {
         ];
         let marks = marks.map(|(us, text)| (us, text.to_owned()));
         let base = self.chart("latency", &marks, part);
-        let (picture, half) = (self.picture, self.picture.bucket_us / 2);
+        let (chart_data, half) = (self.chart_data, self.chart_data.bucket_us / 2);
         for (class, of) in [
-            ("most", (|bucket| bucket.most_us) as fn(&Bucket) -> u32),
-            ("half", |bucket| bucket.half_us),
+            ("most", (|bucket| bucket.p99_us) as fn(&Bucket) -> u32),
+            ("half", |bucket| bucket.p50_us),
         ] {
-            let points = picture.buckets.iter().enumerate().map(|(place, bucket)| {
-                let x = self.x(place as u64 * picture.bucket_us + half);
-                let y = base - part(f64::from(of(bucket))).min(1.0) * CHART;
-                (bucket.succeeded > 0).then_some((x, y))
-            });
+            let points = chart_data
+                .buckets
+                .iter()
+                .enumerate()
+                .map(|(place, bucket)| {
+                    let x = self.x(place as u64 * chart_data.bucket_us + half);
+                    let y = base - part(f64::from(of(bucket))).min(1.0) * CHART;
+                    (bucket.succeeded > 0).then_some((x, y))
+                });
             let points: Vec<_> = points.collect();
             self.svg.path(class, points.into_iter());
         }
     }
 
-    /// Tasks of all services: how many there should be, and how many run.
+    /// Draws the desired and running task counts, summed over all services.
     fn services(&mut self) {
-        let picture = self.picture;
-        let most = picture
+        let chart_data = self.chart_data;
+        let most = chart_data
             .services
             .iter()
             .map(|(_, desired, running)| *desired.max(running))
@@ -232,18 +236,18 @@ impl Timeline<'_> {
         let base = self.chart("tasks", &[(top, number(top)), (0.0, "0".into())], |value| {
             value / top
         });
-        let ends = picture
+        let ends = chart_data
             .services
             .iter()
             .skip(1)
             .map(|(at, ..)| *at)
-            .chain([picture.length_us]);
-        let steps: Vec<_> = picture.services.iter().zip(ends).collect();
+            .chain([chart_data.length_us]);
+        let steps: Vec<_> = chart_data.services.iter().zip(ends).collect();
         for ((from_us, desired, running), to_us) in &steps {
             let height = *running as f64 / top * CHART;
             let area = self.span((*from_us, *to_us), base - height, height);
             let title = format!(
-                "{}: {running} run, {desired} are wanted",
+                "{}: {running} running, {desired} desired",
                 clock(from_us / 1_000_000)
             );
             self.svg.rect("running", area, &title);
@@ -256,7 +260,7 @@ impl Timeline<'_> {
         self.svg.path("desired", corners.into_iter());
     }
 
-    /// A chart's name, scale and lines; gives where its zero is.
+    /// Draws a chart's name, axis labels and grid lines. Returns the vertical position of its baseline.
     fn chart(&mut self, name: &str, marks: &[(f64, String)], part: impl Fn(f64) -> f64) -> f64 {
         self.y += GAP - 10.0;
         let base = self.y + CHART;
@@ -270,14 +274,14 @@ impl Timeline<'_> {
         base
     }
 
-    /// Faint columns behind the charts while anything is broken.
-    fn bands(&mut self, top: f64, ground: Ground) {
+    /// Shades the background of the charts wherever a fault is active.
+    fn bands(&mut self, top: f64, layer: Layer) {
         let mut bands = Svg::default();
-        for fault in &self.picture.faults {
+        for fault in &self.chart_data.faults {
             let area = self.span((fault.from_us, fault.to_us), top, self.y - top);
             bands.rect("band", area, "");
         }
-        self.svg.lay(ground, bands);
+        self.svg.insert_at(layer, bands);
         self.y += GAP - 8.0;
     }
 
@@ -285,17 +289,20 @@ impl Timeline<'_> {
         for node in 1..=u64::from(count) {
             let name = format!("n{node}");
             self.lane(&name);
-            let offices = self
-                .picture
-                .offices
+            let leader_terms = self
+                .chart_data
+                .leader_terms
                 .iter()
-                .filter(|office| office.node == node);
-            for office in offices {
-                let area = self.span((office.from_us, office.to_us), self.y, LANE - 4.0);
-                let class = format!("leader term{}", office.term % TERM_COLOURS);
-                self.svg
-                    .rect(&class, area, &format!("n{node} leads term {}", office.term));
-                self.inside(area, &format!("term {}", office.term));
+                .filter(|leader_term| leader_term.node == node);
+            for leader_term in leader_terms {
+                let area = self.span((leader_term.from_us, leader_term.to_us), self.y, LANE - 4.0);
+                let class = format!("leader term{}", leader_term.term % TERM_COLOURS);
+                self.svg.rect(
+                    &class,
+                    area,
+                    &format!("n{node} leads term {}", leader_term.term),
+                );
+                self.inside(area, &format!("term {}", leader_term.term));
             }
             self.hits(&name);
             self.y += LANE + 2.0;
@@ -304,8 +311,8 @@ impl Timeline<'_> {
 
     fn agents(&mut self, count: u32) {
         self.y += 6.0;
-        let picture = self.picture;
-        let all = picture
+        let chart_data = self.chart_data;
+        let all = chart_data
             .containers
             .values()
             .flatten()
@@ -314,16 +321,19 @@ impl Timeline<'_> {
         for host in 1..=count {
             let name = format!("a{host}");
             self.lane(&name);
-            let steps = picture.containers.get(&host).map_or(&[][..], Vec::as_slice);
+            let steps = chart_data
+                .containers
+                .get(&host)
+                .map_or(&[][..], Vec::as_slice);
             let ends = steps
                 .iter()
                 .skip(1)
                 .map(|(at, _)| *at)
-                .chain([picture.length_us]);
+                .chain([chart_data.length_us]);
             for ((from_us, count), to_us) in steps.iter().zip(ends) {
                 let height = f64::from(*count) / most * (LANE - 5.0);
                 let area = self.span((*from_us, to_us), self.y + LANE - 4.0 - height, height);
-                // Many small steps would be wider than they are.
+                // Use the exact width, because the minimum width would exaggerate a series of short intervals.
                 let width = self.x(to_us) - area.x;
                 self.svg.rect(
                     "containers",
@@ -336,32 +346,37 @@ impl Timeline<'_> {
         }
     }
 
-    /// The ground of a member's lane: where it lived.
+    /// Draws the background of a member's lane, which shows when the member was up or down.
     fn lane(&mut self, name: &str) {
         self.label(name, 0.0);
-        let whole = self.span((0, self.picture.length_us), self.y, LANE - 4.0);
+        let whole = self.span((0, self.chart_data.length_us), self.y, LANE - 4.0);
         self.svg.rect("alive", whole, "");
-        for down in self.picture.down.get(name).map_or(&[][..], Vec::as_slice) {
+        for down in self
+            .chart_data
+            .down
+            .get(name)
+            .map_or(&[][..], Vec::as_slice)
+        {
             let area = self.span(*down, self.y, LANE - 4.0);
             self.svg.rect("down", area, &format!("{name} is down"));
         }
     }
 
-    /// Under a member's lane: what was done to it.
+    /// Marks a member's faults under its lane.
     fn hits(&mut self, name: &str) {
-        let hit = self.picture.faults.iter();
+        let hit = self.chart_data.faults.iter();
         for fault in hit.filter(|fault| fault.targets.iter().any(|target| target == name)) {
             let area = self.span((fault.from_us, fault.to_us), self.y + LANE - 4.0, 3.0);
-            self.svg.rect("fault", area, &told(fault));
+            self.svg.rect("fault", area, &tooltip(fault));
         }
     }
 }
 
-fn told(fault: &Fault) -> String {
+fn tooltip(fault: &Fault) -> String {
     let evidence = fault
         .evidence
         .as_deref()
-        .unwrap_or("nothing shows that it had an effect");
+        .unwrap_or("no effect was measured");
     format!(
         "{} at {}: {} ({evidence})",
         fault.action,
@@ -370,7 +385,7 @@ fn told(fault: &Fault) -> String {
     )
 }
 
-/// Seconds as a clock shows them.
+/// Formats seconds as `m:ss` or `h:mm:ss`.
 pub(super) fn clock(seconds: u64) -> String {
     match seconds / 3600 {
         0 => format!("{}:{:02}", seconds / 60, seconds % 60),
@@ -378,7 +393,7 @@ pub(super) fn clock(seconds: u64) -> String {
     }
 }
 
-/// The next of 1, 2, 5, 10, 20 and so on: a scale that can be read.
+/// Rounds up to 1, 2 or 5 times a power of ten, for a readable axis.
 fn round_up(value: f64) -> f64 {
     let decade = 10_f64.powf(value.log10().floor());
     let steps = [1.0, 2.0, 5.0, 10.0].into_iter();

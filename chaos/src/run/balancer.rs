@@ -1,4 +1,4 @@
-//! The probe `balancer`: a service of its own behind a load balancer, and requests through it.
+//! The `balancer` probe, which creates a service behind a load balancer and sends requests to it.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -13,13 +13,13 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Role};
-use crate::workload::{Caller, insist, revision};
+use crate::workload::{Caller, call_until_success, revision};
 
 const NAME: &str = "chaos-probe";
-/// Of one look, at each instance.
+/// The number of requests that each check sends to each instance.
 const REQUESTS: usize = 10;
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// A POST, because the proxy would send a failed GET again.
+/// The request is a POST, because the proxy would retry a failed GET.
 const REQUEST: &[u8] =
     b"POST / HTTP/1.1\r\nHost: probe\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
@@ -28,7 +28,7 @@ pub(super) struct Balancer {
 }
 
 impl Balancer {
-    /// Every step can be repeated.
+    /// Creates the load balancer and the service. It is safe to call this again after a failure.
     pub(super) async fn create(
         cluster: &Cluster,
         recorder: &Recorder,
@@ -64,11 +64,11 @@ impl Balancer {
             .await?["services"][0]["status"]
             != "ACTIVE"
         {
-            // The history must hold the writes of every service that the run sees.
+            // Record these calls, because the invariants expect the history to contain the writes of every service.
             let caller = Caller::new(cluster, recorder)?;
             let binary = cluster.members().first().map(|member| member.binary());
             let container = json!({"name": "app", "image": "none", "command": [binary, "sample-app"], "memory": 64, "portMappings": [{"containerPort": 8080}]});
-            let definition = insist(
+            let definition = call_until_success(
                 &caller,
                 "RegisterTaskDefinition",
                 json!({"family": NAME, "containerDefinitions": [container]}),
@@ -76,12 +76,13 @@ impl Balancer {
             .await?;
             let balancers =
                 json!([{"targetGroupArn": group, "containerName": "app", "containerPort": 8080}]);
-            insist(&caller, "CreateService", json!({"serviceName": NAME, "taskDefinition": revision(&definition), "desiredCount": 2, "loadBalancers": balancers})).await?;
+            call_until_success(&caller, "CreateService", json!({"serviceName": NAME, "taskDefinition": revision(&definition), "desiredCount": 2, "loadBalancers": balancers})).await?;
         }
         Ok(Self { port })
     }
 
-    /// Well if an instance accepts connections, and every request that one accepts gets 200. A client with DNS would pass over the others.
+    /// Succeeds if at least one instance accepts connections and every accepted request returns 200. Unreachable instances are
+    /// skipped, as a client that uses DNS would skip them.
     pub(super) async fn send_requests(&self, cluster: &Cluster) -> Result<(), String> {
         let agents = cluster
             .members()

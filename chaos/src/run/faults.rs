@@ -1,4 +1,6 @@
-//! The middle of a run: each fault begins and ends at its time. What cannot begin yet waits, while others end and everybody is listened to.
+//! The fault phase of a run, which injects and undoes each fault on schedule.
+//!
+//! A fault that cannot begin yet is postponed. Meanwhile other faults still end on time, and the run can still be aborted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,35 +11,35 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::schedule::{Moment, Schedule};
-use super::{INTERRUPTED, LOOK_EVERY, Run, Trouble, lock, on_other_thread};
+use super::{INTERRUPTED, POLL_INTERVAL, Run, RunFailure, lock, on_other_thread};
 use crate::cluster::{ClusterError, Member, Role, ask};
-use crate::inject::{Evidence, Fault, Journal, leader, whole};
+use crate::inject::{Evidence, Fault, Journal, error_chain, leader};
 use crate::plan::Step;
 
-/// A fault of the leader waits so long for there to be one.
+/// How long a fault that targets the leader waits for a leader to be elected.
 const ELECTION_LIMIT: Duration = Duration::from_secs(10);
 
-/// What cannot begin is tried again after this time. A try costs the nodes a question each.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// The pause before a postponed step is retried. Each attempt queries every node.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// More proofs than this in a line are read by nobody.
-const PROOFS_TOLD: usize = 5;
+/// The most measurements listed individually. Longer lists are summed, to keep the line readable.
+const EVIDENCE_LISTED_MAX: usize = 5;
 
 /// Why a step cannot begin now.
 enum Obstacle {
-    /// These nodes are away already, and with the step's it would be a majority.
+    /// The named nodes are already unavailable, so the step would break the quorum.
     Absent(String),
-    /// No node leads, or all that could be chosen are busy.
-    Nobody,
+    /// There is no leader, or every candidate already has a fault.
+    NoTarget,
 }
 
 impl Run<'_> {
-    /// Begins and ends each fault at its time. Gives why the run was given up, if it was.
+    /// Injects and undoes each fault on schedule. Returns the reason if the run was aborted.
     pub(super) async fn faults(&mut self) -> Option<String> {
         let mut schedule = Schedule::new(&self.plan.steps);
         let begun = Instant::now();
         while let Some((due, moment)) = schedule.next() {
-            if self.stop.is_told() {
+            if self.stop.is_requested() {
                 return Some(INTERRUPTED.to_owned());
             }
             if let Some(why) = self.watch.abort() {
@@ -47,8 +49,8 @@ impl Run<'_> {
             if now < due {
                 let length = self.plan.length() + schedule.late();
                 self.progress
-                    .tick(now, length, self.watch.unwell().as_deref());
-                self.stop.wait(LOOK_EVERY.min(due - now)).await;
+                    .tick(now, length, self.watch.failing().as_deref());
+                self.stop.wait(POLL_INTERVAL.min(due - now)).await;
                 continue;
             }
             match moment {
@@ -59,8 +61,8 @@ impl Run<'_> {
                 Moment::Begin(step) => match self.begin(step).await {
                     Ok(()) => schedule.begun(now),
                     Err(obstacle) => {
-                        let waited = schedule.postpone(now, begun.elapsed() + AGAIN_AFTER);
-                        if !self.goes_on(step, &obstacle, waited, &mut schedule) {
+                        let waited = schedule.postpone(now, begun.elapsed() + RETRY_AFTER);
+                        if !self.should_continue(step, &obstacle, waited, &mut schedule) {
                             break;
                         }
                     }
@@ -68,13 +70,13 @@ impl Run<'_> {
             }
         }
         for why in self.watch.intolerable() {
-            self.trouble(&Trouble::Unwell(why));
+            self.record_failure(&RunFailure::Unwell(why));
         }
         None
     }
 
-    /// Whether the plan goes on though a step has been waiting for so long.
-    fn goes_on(
+    /// Handles a step that has been blocked for `waited`. Returns whether to continue with the plan.
+    fn should_continue(
         &self,
         step: usize,
         obstacle: &Obstacle,
@@ -85,24 +87,24 @@ impl Run<'_> {
         let recover_within = self.plan.frame.recover_within;
         match obstacle {
             Obstacle::Absent(absent) if waited > recover_within => {
-                self.trouble(&Trouble::Unwell(format!(
-                    "{absent} did not come back within {recover_within:?}, so that {action} would take the majority"
+                self.record_failure(&RunFailure::Unwell(format!(
+                    "{absent} did not recover within {recover_within:?}, so {action} would break the quorum"
                 )));
                 false
             }
-            Obstacle::Nobody if waited > ELECTION_LIMIT => {
-                self.trouble(&Trouble::NoEffect(format!(
-                    "{action}: there is nobody to do it to: for {ELECTION_LIMIT:?} no node has led, or all have been busy"
+            Obstacle::NoTarget if waited > ELECTION_LIMIT => {
+                self.record_failure(&RunFailure::NoEffect(format!(
+                    "{action} found no target within {ELECTION_LIMIT:?}: there was no leader, or every candidate already had a fault"
                 )));
                 schedule.skip();
                 true
             }
-            Obstacle::Absent(_) | Obstacle::Nobody => true,
+            Obstacle::Absent(_) | Obstacle::NoTarget => true,
         }
     }
 
-    /// Who is away already, if with this step it would be a majority.
-    async fn too_many_away(&self, step: &Step) -> Option<String> {
+    /// If the step would break the quorum now, returns the names of the nodes that are already unavailable.
+    async fn quorum_blockers(&self, step: &Step) -> Option<String> {
         if self.plan.frame.allow_quorum_loss || !step.fault.takes_node_away() {
             return None;
         }
@@ -134,15 +136,15 @@ impl Run<'_> {
             .iter()
             .filter(|name| all.contains(name) && !absent.contains(name))
             .count();
-        // A partition's other side may be the smaller one.
+        // In a partition, only the smaller side becomes unavailable.
         let more = more.min(all.len() - more);
         (more > 0 && absent.len() + more > (all.len() - 1) / 2).then(|| absent.join(", "))
     }
 
-    /// Begins a step, if it can begin now. One that fails is over at once.
+    /// Begins a step unless it is blocked. If the injection fails, the fault is recorded as having ended without effect.
     async fn begin(&mut self, index: usize) -> Result<(), Obstacle> {
         let step = self.plan.steps[index].clone();
-        if let Some(absent) = self.too_many_away(&step).await {
+        if let Some(absent) = self.quorum_blockers(&step).await {
             return Err(Obstacle::Absent(absent));
         }
         let (cluster, injector) = (Arc::clone(&self.cluster), Arc::clone(&self.injector));
@@ -163,7 +165,7 @@ impl Run<'_> {
             let outcome = injector.begin(&mut cluster, &doing.action, &doing.fault, aim, duration);
             Some((targets, outcome))
         });
-        let (targets, outcome) = begun.await.ok_or(Obstacle::Nobody)?;
+        let (targets, outcome) = begun.await.ok_or(Obstacle::NoTarget)?;
         self.progress
             .say(&format!("{}: {}", targets.join(" "), step.fault));
         let parameters = serde_json::to_value(&step.fault).unwrap_or_default();
@@ -180,8 +182,8 @@ impl Run<'_> {
                     fault: name(index, &step),
                     evidence: None,
                 });
-                let what = format!("{}: {}", step.action, whole(&error));
-                self.trouble(&Trouble::NoEffect(what));
+                let what = format!("{}: {}", step.action, error_chain(&error));
+                self.record_failure(&RunFailure::NoEffect(what));
             }
         }
         Ok(())
@@ -198,7 +200,7 @@ impl Run<'_> {
         let step = &self.plan.steps[index];
         let evidence = match outcome {
             Ok(evidence) if evidence.is_empty() && step.fault != Fault::Wait => None,
-            Ok(evidence) => Some(told(&evidence)),
+            Ok(evidence) => Some(format_evidence(&evidence)),
             Err(error) => {
                 self.not_ended(id, &step.action, &error);
                 None
@@ -214,19 +216,20 @@ impl Run<'_> {
         });
     }
 
-    /// What is not undone yet is tried again when the last fault is over, and is a trouble only if it stays.
+    /// Handles an error from ending a fault. A fault that is still in the journal is retried after the last fault, and fails the
+    /// run only if that retry fails.
     fn not_ended(&self, id: u64, action: &str, error: &ClusterError) {
-        let what = format!("{action}: {}", whole(error));
+        let what = format!("{action}: {}", error_chain(error));
         let open = Journal::of(&self.directory).still_open();
         if open.is_ok_and(|open| open.iter().any(|fault| fault.id == id)) {
             self.progress
-                .say(&format!("{what}; it is undone as soon as possible"));
+                .say(&format!("{what}; undoing the fault will be retried"));
         } else {
-            self.trouble(&Trouble::NoEffect(what));
+            self.record_failure(&RunFailure::NoEffect(what));
         }
     }
 
-    /// Ends what is left, as when a run is given up.
+    /// Ends all active faults, for example when the run is aborted.
     pub(super) async fn end_all(&mut self) {
         while let Some((index, _)) = self.underway.last() {
             self.end(*index).await;
@@ -234,7 +237,7 @@ impl Run<'_> {
     }
 }
 
-/// Unique in the run.
+/// The fault's name in the history, unique within the run.
 fn name(index: usize, step: &Step) -> String {
     format!("{}-{}", step.action, index + 1)
 }
@@ -243,10 +246,10 @@ fn kind(fault: &serde_json::Value) -> String {
     fault["kind"].as_str().unwrap_or_default().to_owned()
 }
 
-/// Each proof, or of many only their sums.
-fn told(evidence: &[Evidence]) -> String {
+/// Formats a fault's measurements. If there are many, shows only the sum for each measure.
+fn format_evidence(evidence: &[Evidence]) -> String {
     let mut lines = Vec::new();
-    if evidence.len() <= PROOFS_TOLD {
+    if evidence.len() <= EVIDENCE_LISTED_MAX {
         let each = evidence
             .iter()
             .map(|proof| format!("{}: {} {}", proof.target, proof.value, proof.measure));
@@ -260,7 +263,7 @@ fn told(evidence: &[Evidence]) -> String {
         *sum += proof.value;
     }
     for (measure, (members, sum)) in sums {
-        lines.push(format!("{members} members: {sum} {measure} in all"));
+        lines.push(format!("{members} members: {sum} {measure} in total"));
     }
     lines.join("; ")
 }
@@ -277,9 +280,9 @@ mod tests {
             value,
         };
         let line = |target| [proof(target, "late", 5), proof(target, "lost", 1)];
-        assert_eq!(told(&line("n1")), "n1: 5 late; n1: 1 lost");
+        assert_eq!(format_evidence(&line("n1")), "n1: 5 late; n1: 1 lost");
         let all = ["n1", "n2", "n3"].map(line).concat();
-        let expected = "3 members: 15 late in all; 3 members: 3 lost in all";
-        assert_eq!(told(&all), expected);
+        let expected = "3 members: 15 late in total; 3 members: 3 lost in total";
+        assert_eq!(format_evidence(&all), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! A process that outlives the tool by a moment: if the tool dies or hangs, the guard puts back what it had done.
+//! The guard, a watchdog process that undoes active faults if the chaos tool dies or hangs.
 
 use std::io;
 use std::path::Path;
@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 use crate::cluster::{Cluster, ClusterError, ProcessId};
 use crate::inject::{undo_all, undo_overdue};
 
-/// How long a fault can outlive the tool that should have ended it.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often the guard checks the tool and the journal. This bounds the delay before it reacts.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whoever undoes faults keeps the tool from doing any, and what cannot be undone now may take long to fail.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// The pause after a failed undo. An attempt can take long to fail, and it holds the journal lock, which blocks the tool.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// A guard, from the side of the tool that it watches.
+/// The tool's handle to its guard process.
 #[derive(Debug)]
 pub struct Guard(Child);
 
 impl Guard {
-    /// Starts this program again, as the guard of a cluster.
+    /// Starts `quorate-chaos guard` for the cluster in `directory`.
     ///
     /// # Errors
-    /// Where it cannot be started; then no fault should be injected.
+    /// If the process cannot be started. The caller should then not inject any fault.
     pub fn post(directory: &Path) -> io::Result<Self> {
         let own = ProcessId::of(std::process::id())
             .ok_or_else(|| io::Error::other("this process is not in /proc"))?;
@@ -35,7 +35,7 @@ impl Guard {
             "--started",
             &own.started.to_string(),
         ]);
-        // What ends the tool by the terminal must not end its guard.
+        // A separate process group keeps Ctrl-C from killing the guard along with the tool.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         command
             .stdin(Stdio::null())
@@ -46,16 +46,16 @@ impl Guard {
     }
 }
 
-/// The tool has ended everything by itself.
+/// Kills the guard, which is no longer needed once the tool has undone its own faults.
 impl Drop for Guard {
     fn drop(&mut self) {
-        // It may have ended, and that is as good.
+        // The guard may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What a guard does: undoes what is over its time, and everything once the tool is gone. Then it ends.
+/// The guard's main loop. Undoes overdue faults while `tool` is alive, then undoes all remaining faults and returns.
 ///
 /// # Errors
 /// See [`ClusterError`].
@@ -64,12 +64,12 @@ pub fn watch_over(directory: &Path, tool: ProcessId) -> Result<(), ClusterError>
     let mut next = Instant::now();
     while tool.is_alive() {
         if Instant::now() >= next && undo_overdue(directory).is_err() {
-            next = Instant::now() + AGAIN_AFTER;
+            next = Instant::now() + RETRY_AFTER;
         }
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
     match undo_all(directory) {
-        // Somebody has cleaned up already.
+        // Another process has already removed the cluster.
         Err(_) if !directory.exists() => Ok(()),
         outcome => outcome.map(drop),
     }

@@ -1,16 +1,17 @@
-//! Runs a plan on a cluster: waits until all is well, does what is planned, waits until all is well again, and writes down everything.
+//! Runs a plan on a cluster: waits until the cluster is healthy, injects the faults, waits for recovery, and records the history.
 //!
-//! Faults are done on a thread that may wait, while clients go on calling on this one.
+//! Faults are injected on a blocking thread, so that clients can keep sending requests on the async runtime. Start reading at
+//! [`carry_out`].
 
-mod arena;
 mod balancer;
+mod execute;
 mod faults;
 mod guard;
 mod probes;
 mod progress;
 mod schedule;
 mod stop;
-mod whole;
+mod testbed;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,42 +20,42 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quorate_judge::history::{Phase, Recorder, What};
 use tokio::time::Instant;
 
-pub use arena::{Arena, ArenaError};
+pub use execute::{RunError, carry_out};
 pub use guard::{Guard, watch_over};
 pub use progress::Progress;
 pub use stop::Stop;
-pub use whole::{RunError, carry_out};
+pub use testbed::{Testbed, TestbedError};
 
 use crate::cluster::{Cluster, ClusterError, Role, Runtime};
-use crate::inject::{Injector, Underway, undo_all, whole};
+use crate::inject::{ActiveFault, Injector, error_chain, undo_all};
 use crate::plan::Plan;
-use crate::report::{PLAN_FILE, Trouble};
-use probes::Watch;
+use crate::report::{PLAN_FILE, RunFailure};
+use probes::ProbeMonitor;
 
-/// A cluster that was just started has to place and start its first tasks.
+/// How long the cluster may take to become healthy at the start. A new cluster must place and start its first tasks.
 const STEADY_LIMIT: Duration = Duration::from_secs(60);
 
-/// How often it is looked whether something is due.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often the run checks its schedule and the probe results.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Why a run is given up when a person wants it.
+/// The abort reason that is recorded when the user stops a run.
 const INTERRUPTED: &str = "interrupted";
 
-/// A run on its way.
+/// The state of a run in progress.
 pub struct Run<'a> {
     plan: &'a Plan,
     cluster: Arc<Mutex<Cluster>>,
     directory: PathBuf,
     injector: Arc<Injector>,
     recorder: Recorder,
-    watch: Watch,
+    watch: ProbeMonitor,
     progress: &'a Progress,
     stop: &'a Stop,
-    underway: Vec<(usize, Underway)>,
+    underway: Vec<(usize, ActiveFault)>,
 }
 
 impl<'a> Run<'a> {
-    /// Prepares one on a cluster that is there.
+    /// Prepares a run on a cluster that has already been started.
     #[must_use]
     pub fn new(
         plan: &'a Plan,
@@ -65,7 +66,7 @@ impl<'a> Run<'a> {
         stop: &'a Stop,
     ) -> Self {
         let directory = lock(&cluster).directory().to_owned();
-        let watch = Watch::new(&plan.frame.steady_state);
+        let watch = ProbeMonitor::new(&plan.frame.steady_state);
         Self {
             plan,
             cluster,
@@ -79,7 +80,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Writes down which run this is.
+    /// Records the history's header event and the start of the steady phase.
     pub fn introduce(&self, repeat: String) {
         let cluster = lock(&self.cluster);
         let count = |role: Role| {
@@ -110,73 +111,79 @@ impl<'a> Run<'a> {
         });
     }
 
-    /// Does it all. What goes wrong stands in the history. Gives whether the run came to its end, so that a last look makes sense.
+    /// Runs the steady, fault and recovery phases, recording any failure in the history. Returns whether the run completed, in
+    /// which case the caller should read the final state.
     pub async fn carry_out(mut self) -> bool {
-        let looking = self.watch.start(&self.directory, self.recorder.clone());
-        let has_ended = match self.well_within(STEADY_LIMIT).await {
-            Ok(()) => self.hurt_and_heal().await,
-            Err(trouble) => {
-                self.trouble(&match trouble {
-                    Trouble::Unwell(why) => Trouble::NotSteady(why),
+        let probing = self.watch.start(&self.directory, self.recorder.clone());
+        let has_ended = match self.healthy_within(STEADY_LIMIT).await {
+            Ok(()) => self.inject_and_recover().await,
+            Err(failure) => {
+                self.record_failure(&match failure {
+                    RunFailure::Unwell(why) => RunFailure::NotSteady(why),
                     other => other,
                 });
                 false
             }
         };
-        looking.abort();
+        probing.abort();
         has_ended
     }
 
-    async fn hurt_and_heal(&mut self) -> bool {
+    async fn inject_and_recover(&mut self) -> bool {
         self.phase(Phase::Faults, "faults");
-        self.watch.forget();
+        self.watch.reset();
         let given_up = self.faults().await;
         self.end_all().await;
         self.undo_rest().await;
         self.recorder.note(What::Healed);
         self.phase(Phase::Recovery, "recovery");
         if let Some(why) = given_up {
-            self.trouble(&Trouble::Aborted(why));
+            self.record_failure(&RunFailure::Aborted(why));
             return false;
         }
         let begun = Instant::now();
-        let Err(trouble) = self.well_within(self.plan.frame.recover_within).await else {
+        let Err(failure) = self.healthy_within(self.plan.frame.recover_within).await else {
             let took = begun.elapsed().as_secs_f64();
-            self.progress
-                .say(&format!("well again {took:.1} s after the last fault"));
+            self.progress.say(&format!(
+                "the cluster recovered {took:.1} s after the last fault"
+            ));
             return true;
         };
-        self.trouble(&trouble);
-        !matches!(trouble, Trouble::Aborted(_))
+        self.record_failure(&failure);
+        !matches!(failure, RunFailure::Aborted(_))
     }
 
-    /// Waits until every probe is well at the same time.
-    async fn well_within(&self, limit: Duration) -> Result<(), Trouble> {
-        self.watch.forget();
+    /// Waits until all probes pass at the same time.
+    async fn healthy_within(&self, limit: Duration) -> Result<(), RunFailure> {
+        self.watch.reset();
         let begun = Instant::now();
         loop {
-            if self.stop.is_told() {
-                return Err(Trouble::Aborted(INTERRUPTED.to_owned()));
+            if self.stop.is_requested() {
+                return Err(RunFailure::Aborted(INTERRUPTED.to_owned()));
             }
-            match self.watch.unwell() {
+            match self.watch.failing() {
                 None => return Ok(()),
                 Some(why) if begun.elapsed() >= limit => {
-                    return Err(Trouble::Unwell(format!("after {limit:?} {why}")));
+                    return Err(RunFailure::Unwell(format!(
+                        "a probe still failed after {limit:?}: {why}"
+                    )));
                 }
                 Some(why) => self.progress.show(&why),
             }
-            self.stop.wait(LOOK_EVERY).await;
+            self.stop.wait(POLL_INTERVAL).await;
         }
     }
 
-    /// Takes back what could not be taken back at its time: what was in the way may be gone by now.
+    /// Retries the faults that could not be undone on schedule. The cause of the failure may be gone by now.
     async fn undo_rest(&self) {
         let directory = self.directory.clone();
         let undone = on_other_thread(move || undo_all(&directory)).await;
         match undone {
             Ok(_) => {}
-            Err(ClusterError::LeftBehind { what }) => self.trouble(&Trouble::LeftBehind(what)),
-            Err(error) => self.trouble(&Trouble::LeftBehind(whole(&error))),
+            Err(ClusterError::LeftBehind { what }) => {
+                self.record_failure(&RunFailure::LeftBehind(what))
+            }
+            Err(error) => self.record_failure(&RunFailure::LeftBehind(error_chain(&error))),
         }
     }
 
@@ -185,9 +192,9 @@ impl<'a> Run<'a> {
         self.progress.phase(name);
     }
 
-    fn trouble(&self, trouble: &Trouble) {
-        self.recorder.note(trouble.event());
-        self.progress.say(&trouble.to_string());
+    fn record_failure(&self, failure: &RunFailure) {
+        self.recorder.note(failure.event());
+        self.progress.say(&failure.to_string());
     }
 }
 
@@ -198,13 +205,17 @@ async fn on_other_thread<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'st
     }
 }
 
-/// A panic while it was held has been reported already; the cluster's file is written whole or not at all.
+/// Locks the cluster, ignoring poisoning. The panic has already been reported, and the state file is always replaced atomically.
 fn lock(cluster: &Mutex<Cluster>) -> MutexGuard<'_, Cluster> {
     cluster.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Where the plan is, in the folder of a run.
+/// The path of the plan in a run's output directory.
 #[must_use]
 pub fn plan_file(out: &Path) -> PathBuf {
     out.join(PLAN_FILE)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{Testbed as Arena, TestbedError as ArenaError};

@@ -1,4 +1,4 @@
-//! Whether all is well, looked at again and again while a run goes on.
+//! Runs an experiment's health probes repeatedly, and tracks how long each has been failing.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,40 +12,40 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::balancer::Balancer;
 use crate::cluster::{Cluster, Role};
-pub(super) use crate::experiment::Look;
 use crate::experiment::Probe;
+pub(super) use crate::experiment::ProbeKind;
 
-/// From one look to the next. A look costs the cluster a few calls.
-const LOOK_EVERY: Duration = Duration::from_millis(700);
+/// The pause between rounds of probes. Each round makes a few API calls.
+const POLL_INTERVAL: Duration = Duration::from_millis(700);
 
-/// No look takes longer.
-const LOOK_LIMIT: Duration = Duration::from_secs(10);
+/// The timeout of one probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How each probe is now.
+/// The latest results of all probes. Clones share the results.
 #[derive(Clone)]
-pub(super) struct Watch(Arc<Mutex<Vec<Standing>>>);
+pub(super) struct ProbeMonitor(Arc<Mutex<Vec<ProbeState>>>);
 
 #[derive(Clone)]
-struct Standing {
+struct ProbeState {
     probe: Probe,
-    /// Nothing if it was not looked yet.
+    /// The latest result, or `None` if the probe has not run yet.
     last: Option<Result<(), String>>,
-    unwell_since: Option<Instant>,
+    failing_since: Option<Instant>,
     longest: Duration,
 }
 
-impl Watch {
+impl ProbeMonitor {
     pub(super) fn new(probes: &[Probe]) -> Self {
-        let standing = |probe: &Probe| Standing {
+        let state = |probe: &Probe| ProbeState {
             probe: probe.clone(),
             last: None,
-            unwell_since: None,
+            failing_since: None,
             longest: Duration::ZERO,
         };
-        Self(Arc::new(Mutex::new(probes.iter().map(standing).collect())))
+        Self(Arc::new(Mutex::new(probes.iter().map(state).collect())))
     }
 
-    /// Looks until the task is aborted.
+    /// Spawns a task that runs the probes until the task is aborted.
     pub(super) fn start(&self, directory: &Path, recorder: Recorder) -> JoinHandle<()> {
         let (watch, directory) = (self.clone(), directory.to_owned());
         tokio::spawn(async move {
@@ -54,45 +54,45 @@ impl Watch {
                 for index in 0..watch.each(|all| all.len()) {
                     let look = watch.each(|all| all[index].probe.look.clone());
                     let begun = Instant::now();
-                    let said = timeout(
-                        LOOK_LIMIT,
-                        take(&look, &directory, &recorder, &mut balancer),
+                    let result = timeout(
+                        PROBE_TIMEOUT,
+                        run_probe(&look, &directory, &recorder, &mut balancer),
                     )
                     .await
-                    .unwrap_or_else(|_| Err(format!("no answer within {LOOK_LIMIT:?}")));
-                    watch.each(|all| all[index].heard(said, begun));
+                    .unwrap_or_else(|_| Err(format!("timed out after {PROBE_TIMEOUT:?}")));
+                    watch.each(|all| all[index].record(result, begun));
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         })
     }
 
-    /// Starts afresh: what was seen before counts no more.
-    pub(super) fn forget(&self) {
+    /// Discards all results so far.
+    pub(super) fn reset(&self) {
         self.each(|all| {
             for one in all {
-                (one.last, one.unwell_since) = (None, None);
+                (one.last, one.failing_since) = (None, None);
                 one.longest = Duration::ZERO;
             }
         });
     }
 
-    /// What is not well, or not known yet; nothing if all is.
-    pub(super) fn unwell(&self) -> Option<String> {
+    /// Describes the first probe that is failing or has not run yet. Returns `None` if all probes pass.
+    pub(super) fn failing(&self) -> Option<String> {
         self.each(|all| {
             all.iter().find_map(|one| match &one.last {
                 Some(Ok(())) => None,
                 Some(Err(why)) => Some(format!("{}: {why}", one.probe.look)),
-                None => Some(format!("{}: not looked yet", one.probe.look)),
+                None => Some(format!("{}: not checked yet", one.probe.look)),
             })
         })
     }
 
-    /// Why the run has to be given up.
+    /// Returns a reason to abort the run if a probe has been failing for longer than its `abortAfter`.
     pub(super) fn abort(&self) -> Option<String> {
         self.each(|all| {
             all.iter().find_map(|one| {
-                let (limit, since) = (one.probe.abort_after?, one.unwell_since?);
+                let (limit, since) = (one.probe.abort_after?, one.failing_since?);
                 let why = one
                     .last
                     .as_ref()
@@ -101,7 +101,7 @@ impl Watch {
                     .unwrap_or_default();
                 (since.elapsed() > limit).then(|| {
                     format!(
-                        "{} was unwell for more than {limit:?}: {why}",
+                        "probe {} failed for more than {limit:?}: {why}",
                         one.probe.look
                     )
                 })
@@ -109,7 +109,7 @@ impl Watch {
         })
     }
 
-    /// What was unwell for longer than tolerated while there were faults.
+    /// Describes each probe that has failed for longer than its `tolerate` limit since the last reset.
     pub(super) fn intolerable(&self) -> Vec<String> {
         self.each(|all| {
             let too_long = all
@@ -118,7 +118,7 @@ impl Watch {
             too_long
                 .map(|one| {
                     format!(
-                        "{} was unwell for {:.1?}, and {:.1?} is tolerated",
+                        "probe {} failed for {:.1?}; the limit is {:.1?}",
                         one.probe.look,
                         one.longest,
                         one.probe.tolerate.unwrap_or_default()
@@ -128,48 +128,48 @@ impl Watch {
         })
     }
 
-    fn each<T>(&self, act: impl FnOnce(&mut Vec<Standing>) -> T) -> T {
+    fn each<T>(&self, act: impl FnOnce(&mut Vec<ProbeState>) -> T) -> T {
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Standing {
-    fn heard(&mut self, said: Result<(), String>, asked: Instant) {
-        match &said {
-            Ok(()) => self.unwell_since = None,
+impl ProbeState {
+    fn record(&mut self, result: Result<(), String>, asked: Instant) {
+        match &result {
+            Ok(()) => self.failing_since = None,
             Err(_) => {
-                let since = *self.unwell_since.get_or_insert(asked);
+                let since = *self.failing_since.get_or_insert(asked);
                 self.longest = self.longest.max(since.elapsed());
             }
         }
-        self.last = Some(said);
+        self.last = Some(result);
     }
 }
 
-/// One look.
-async fn take(
-    look: &Look,
+/// Runs one probe once.
+async fn run_probe(
+    look: &ProbeKind,
     directory: &Path,
     recorder: &Recorder,
     balancer: &mut Option<Balancer>,
 ) -> Result<(), String> {
-    // The file is written whole each time a member changes, so that this is the cluster as it is.
+    // The state file is replaced atomically whenever a member changes, so reopening it gives the current members.
     let mut cluster = Cluster::open(directory).map_err(|error| error.to_string())?;
     match look {
-        Look::Members => cluster
+        ProbeKind::Members => cluster
             .serving(Duration::ZERO)
             .await
             .map_err(|error| error.to_string()),
-        Look::Api { within } => api(&cluster, *within).await,
-        Look::Services => services(&cluster)
+        ProbeKind::Api { within } => api(&cluster, *within).await,
+        ProbeKind::Services => services(&cluster)
             .await
             .map_err(|error| error.to_string())?,
-        Look::Balancer => match balancer {
+        ProbeKind::Balancer => match balancer {
             Some(balancer) => balancer.send_requests(&cluster).await,
             None => {
                 balancer
                     .insert(
-                        Balancer::create(&cluster, recorder, LOOK_LIMIT)
+                        Balancer::create(&cluster, recorder, PROBE_TIMEOUT)
                             .await
                             .map_err(|error| error.to_string())?,
                     )
@@ -177,11 +177,11 @@ async fn take(
                     .await
             }
         },
-        Look::Command { run } => command(&cluster, run).await,
+        ProbeKind::Command { run } => command(&cluster, run).await,
     }
 }
 
-/// A call to some node is answered in time: clients go to the next one when one is down.
+/// Checks that some node responds in time. Like a real client, the probe tries the next node if one is down.
 async fn api(cluster: &Cluster, within: Duration) -> Result<(), String> {
     let nodes: Vec<&str> = cluster
         .members()
@@ -194,19 +194,19 @@ async fn api(cluster: &Cluster, within: Duration) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     let answer = timeout(within, client.call("ListClusters", json!({}))).await;
     match answer {
-        Err(_) => Err(format!("no answer within {within:?}")),
+        Err(_) => Err(format!("no response within {within:?}")),
         Ok(answer) => answer.map(drop).map_err(|error| error.to_string()),
     }
 }
 
-/// Every service of every cluster runs what it wants.
+/// Checks that every active service of every ECS cluster runs at least its desired count.
 async fn services(cluster: &Cluster) -> Result<Result<(), String>, ClientError> {
     let nodes: Vec<&str> = cluster
         .living_nodes()
         .map(|(member, _)| member.name.as_str())
         .collect();
-    let Ok(client) = cluster.client(&nodes, LOOK_LIMIT) else {
-        return Ok(Err("no node lives".to_owned()));
+    let Ok(client) = cluster.client(&nodes, PROBE_TIMEOUT) else {
+        return Ok(Err("no node is running".to_owned()));
     };
     for ecs in client
         .paginate("ListClusters", json!({}), "clusterArns")
@@ -246,7 +246,7 @@ async fn services(cluster: &Cluster) -> Result<Result<(), String>, ClientError> 
     Ok(Ok(()))
 }
 
-/// A command of the shell, which finds the cluster by the variables that AWS tools read.
+/// Checks that a shell command succeeds. The command gets the AWS environment variables for the cluster.
 async fn command(cluster: &Cluster, run: &str) -> Result<(), String> {
     let mut command = tokio::process::Command::new("sh");
     command
@@ -269,18 +269,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_unwell_before_the_first_fault_is_not_held_against_the_faults() {
-        let watch = Watch::new(&[Probe {
-            look: Look::Members,
+    fn a_reset_discards_earlier_probe_failures() {
+        let watch = ProbeMonitor::new(&[Probe {
+            look: ProbeKind::Members,
             tolerate: Some(Duration::from_secs(5)),
             abort_after: None,
         }]);
         let long_ago = Instant::now().checked_sub(Duration::from_secs(9)).unwrap();
         let starting = || Err("n1 is starting".to_owned());
-        watch.each(|all| all[0].heard(starting(), long_ago));
+        watch.each(|all| all[0].record(starting(), long_ago));
         assert_eq!(watch.intolerable().len(), 1);
-        watch.forget();
-        watch.each(|all| all[0].heard(Ok(()), Instant::now()));
+        watch.reset();
+        watch.each(|all| all[0].record(Ok(()), Instant::now()));
         assert_eq!(watch.intolerable(), [""; 0]);
     }
 }

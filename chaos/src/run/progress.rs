@@ -1,16 +1,16 @@
-//! What a person sees while a run goes on: on a terminal one line that changes, elsewhere a line for each event.
+//! Prints a run's progress on standard error: one line per event and, on a terminal, a status line that updates in place.
 
 use std::cell::Cell;
 use std::io::{IsTerminal as _, Write as _, stderr};
 use std::time::{Duration, Instant};
 
-/// A line that changes does so this often.
+/// The shortest time between updates of the status line.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
 
-/// Longer lines would wrap, and could not be wiped.
+/// The most characters in the status line. A longer line would wrap and could not be erased.
 const WIDTH: usize = 100;
 
-/// Tells how a run is going.
+/// The progress display of a run.
 pub struct Progress {
     begun: Instant,
     is_terminal: bool,
@@ -28,18 +28,18 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// An event, which stays to be read.
+    /// Prints a permanent line with the elapsed time.
     pub fn say(&self, text: &str) {
         self.wipe();
         eprintln!("{:>6.1} s  {text}", self.begun.elapsed().as_secs_f64());
     }
 
-    /// Another part of the run begins.
+    /// Prints the heading of a new phase.
     pub(super) fn phase(&self, name: &str) {
         self.say(&format!("-- {name}"));
     }
 
-    /// What is waited for.
+    /// Updates the status line, if standard error is a terminal.
     pub(super) fn show(&self, text: &str) {
         let is_due = self
             .drawn
@@ -59,13 +59,13 @@ impl Progress {
             "\r\x1b[2K{:>6.1} s  {line}",
             self.begun.elapsed().as_secs_f64()
         );
-        // Nothing depends on it.
+        // A failure to show progress must not affect the run.
         let _ = stderr().flush();
         self.drawn.set(Some(Instant::now()));
     }
 
-    /// How far the plan is.
-    pub(super) fn tick(&self, at: Duration, of: Duration, unwell: Option<&str>) {
+    /// Shows a progress bar and the cluster's health in the status line.
+    pub(super) fn tick(&self, at: Duration, of: Duration, failing: Option<&str>) {
         let part = (at.as_secs_f64() / of.as_secs_f64().max(0.001)).min(1.0);
         let done = (part * 20.0) as usize;
         self.show(&format!(
@@ -74,7 +74,7 @@ impl Progress {
             ".".repeat(20 - done),
             at.as_secs_f64(),
             of.as_secs_f64(),
-            unwell.unwrap_or("all is well")
+            failing.unwrap_or("healthy")
         ));
     }
 

@@ -1,27 +1,28 @@
-//! When faults begin and end. It is told the time, counted from the first moment of the plan, and waits for nothing itself.
+//! Decides which fault begins or ends next. The caller passes in the time since the plan began. This module reads no clock and never waits.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::plan::Step;
 
-/// Something that is due, with the step's place in the plan.
+/// The start or end of a step, with the step's index in the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Moment {
-    /// Ends come first, so that what ends and what begins at the same time do not meet.
+    /// Sorts before `Begin`, so that a fault ends before another begins at the same time.
     End(usize),
     Begin(usize),
 }
 
-/// What is left of a plan. A step that begins late moves all that are still to begin, and none that is underway: each lasts as long as planned.
+/// The remaining steps of a plan. A step that begins late postpones all later steps. Active steps are unaffected, so each fault
+/// lasts as long as planned.
 pub(super) struct Schedule {
-    /// The next one last.
+    /// The steps that have not begun, in reverse order.
     to_begin: Vec<ToBegin>,
-    /// Steps that are underway, by when they are over.
+    /// The active steps, ordered by end time.
     underway: BTreeSet<(Duration, usize)>,
     /// How much later than planned the next step is due.
     late: Duration,
-    /// Since when the next step has been waiting for what it needs.
+    /// When the next step was first postponed.
     waits_since: Option<Duration>,
 }
 
@@ -50,7 +51,7 @@ impl Schedule {
         }
     }
 
-    /// What comes next, and when.
+    /// The next start or end of a step, and the time at which it is due.
     pub(super) fn next(&self) -> Option<(Duration, Moment)> {
         let end = self.underway.first();
         let end = end.map(|(due, step)| (*due, Moment::End(*step)));
@@ -59,12 +60,12 @@ impl Schedule {
         end.into_iter().chain(begin).min()
     }
 
-    /// How much later than planned it all is by now.
+    /// The total delay so far, compared with the plan.
     pub(super) fn late(&self) -> Duration {
         self.late
     }
 
-    /// The next step began at this time.
+    /// Records that the next step began at `now`.
     pub(super) fn begun(&mut self, now: Duration) {
         self.waits_since = None;
         if let Some(next) = self.to_begin.pop() {
@@ -73,7 +74,7 @@ impl Schedule {
         }
     }
 
-    /// The next step cannot begin before `until`. Gives for how long it has been waiting.
+    /// Postpones the next step to `until`. Returns how long the step has been waiting.
     pub(super) fn postpone(&mut self, now: Duration, until: Duration) -> Duration {
         if let Some(next) = self.to_begin.last() {
             self.late = self.late.max(until.saturating_sub(next.at));
@@ -81,13 +82,13 @@ impl Schedule {
         now.saturating_sub(*self.waits_since.get_or_insert(now))
     }
 
-    /// The next step is left out.
+    /// Skips the next step.
     pub(super) fn skip(&mut self) {
         self.waits_since = None;
         self.to_begin.pop();
     }
 
-    /// A step is over.
+    /// Records that a step has ended.
     pub(super) fn ended(&mut self, step: usize) {
         self.underway.retain(|(_, underway)| *underway != step);
     }
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_makes_room_for_what_begins() {
+    fn an_end_precedes_a_simultaneous_start() {
         let mut schedule = schedule(&[(0, 5), (5, 5)]);
         let mut order = Vec::new();
         while let Some((due, moment)) = schedule.next() {
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_postpones_beginnings_and_no_end() {
+    fn a_blocked_step_postpones_starts_but_not_ends() {
         let mut schedule = schedule(&[(0, 100), (50, 10), (70, 10)]);
         schedule.begun(ms(0));
         assert_eq!(schedule.postpone(ms(50), ms(90)), ms(0));

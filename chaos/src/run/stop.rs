@@ -1,5 +1,6 @@
-//! Whether somebody wants the tool to end. There is one listener for the whole command: whoever has listened to a signal once gets it no other way
-//! any more, so that every stage has to ask here.
+//! Turns SIGINT and SIGTERM into a stop request that the entire command shares.
+//!
+//! Once a handler is installed, these signals no longer terminate the process. Every stage of the command must therefore check [`Stop`].
 
 use std::future::{Future, pending};
 use std::io;
@@ -12,73 +13,82 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Knows whether the tool was told to end. Clones know the same.
+/// Reports whether a signal has requested a stop. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct Stop(watch::Receiver<bool>);
 
 impl Stop {
-    /// Listens to SIGINT and SIGTERM from now on, until the process ends.
+    /// Handles SIGINT and SIGTERM for the rest of the process.
     ///
     /// # Errors
-    /// Where this process cannot hear signals.
+    /// If the signal handlers cannot be installed.
     pub fn listen() -> io::Result<Self> {
-        let (tell, told) = watch::channel(false);
+        let (sender, requested) = watch::channel(false);
         let (begin, begun) = mpsc::channel();
-        // It ends with the process: no stage of the command is to be without it.
+        // The thread is detached, because every stage of the command needs it.
         thread::Builder::new()
             .name("signals".to_owned())
             .spawn(move || {
-                if let Err(error) = hear(&begin, &tell) {
-                    // Whoever started this thread waits for it.
+                if let Err(error) = wait_for_signal(&begin, &sender) {
+                    // `listen` is waiting for this result.
                     let _ = begin.send(Err(error));
                 }
             })?;
         begun.recv().map_err(io::Error::other)??;
-        Ok(Self(told))
+        Ok(Self(requested))
     }
 
-    /// Whether it was told so already.
+    /// Whether a stop has been requested.
     #[must_use]
-    pub fn is_told(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Waits so long, or until it is told to end.
-    pub(super) async fn wait(&self, within: Duration) {
-        // Which of both it was, the next question shows.
-        let _ = timeout(within, self.told()).await;
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_told(&self) -> bool {
+        self.is_requested()
     }
 
-    /// Does something; nothing comes of it if the tool is told to end before.
-    pub(super) async fn unless_told<T>(&self, doing: impl Future<Output = T>) -> Option<T> {
+    /// Sleeps for `within`, or until a stop is requested.
+    pub(super) async fn wait(&self, within: Duration) {
+        // The caller checks for a stop request afterwards.
+        let _ = timeout(within, self.requested()).await;
+    }
+
+    /// Runs a future to completion. Cancels it and returns `None` if a stop is requested first.
+    pub(super) async fn unless_requested<T>(&self, doing: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             done = doing => Some(done),
-            () = self.told() => None,
+            () = self.requested() => None,
         }
     }
 
-    async fn told(&self) {
-        let mut told = self.0.clone();
-        let is_deaf = told.wait_for(|told| *told).await.is_err();
-        if is_deaf {
+    async fn requested(&self) {
+        let mut requested = self.0.clone();
+        let is_closed = requested.wait_for(|requested| *requested).await.is_err();
+        if is_closed {
             pending::<()>().await;
         }
     }
 }
 
-/// Tells of the first signal.
-fn hear(begin: &mpsc::Sender<io::Result<()>>, tell: &watch::Sender<bool>) -> io::Result<()> {
+/// Installs the signal handlers, confirms this through `begin`, and requests a stop at the first signal.
+fn wait_for_signal(
+    begin: &mpsc::Sender<io::Result<()>>,
+    sender: &watch::Sender<bool>,
+) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
-        // Nobody waits for it if the tool ends this very moment.
+        // The receiver is gone only if the tool is already exiting.
         let _ = begin.send(Ok(()));
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        tell.send_replace(true);
+        sender.send_replace(true);
         Ok(())
     })
 }
@@ -88,14 +98,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_goes_on_when_the_tool_is_told_to_end_comes_to_nothing() {
-        let (tell, told) = watch::channel(false);
-        let stop = Stop(told);
-        assert_eq!(stop.unless_told(async { 1 }).await, Some(1));
-        assert!(!stop.is_told());
-        tell.send_replace(true);
-        drop(tell);
-        assert_eq!(stop.unless_told(pending::<()>()).await, None);
-        assert!(stop.is_told());
+    async fn a_stop_request_cancels_a_pending_future() {
+        let (sender, requested) = watch::channel(false);
+        let stop = Stop(requested);
+        assert_eq!(stop.unless_requested(async { 1 }).await, Some(1));
+        assert!(!stop.is_requested());
+        sender.send_replace(true);
+        drop(sender);
+        assert_eq!(stop.unless_requested(pending::<()>()).await, None);
+        assert!(stop.is_requested());
     }
 }

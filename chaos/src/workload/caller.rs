@@ -1,48 +1,48 @@
-//! One call of one node, written down: before it is sent, and when it is known what came of it.
+//! Sends a single API call to a single node. Records the request before it is sent, and the outcome afterwards.
 
 use std::time::Duration;
 
 use quorate_client::{Client, ClientError};
 use quorate_core::ids::NodeId;
-use quorate_judge::history::{Recorder, What, essence};
+use quorate_judge::history::{Recorder, What, trim_response};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, ClusterError, Role};
 
-/// How long a client waits for an answer. An election fits in, and whoever is cut off is not waited for much longer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The request timeout. It spans a leader election without waiting much longer for a partitioned node.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Calls nodes and writes down what came of it. Clones write to the same history.
+/// An API client that records every call in the history. Clones write to the same history.
 #[derive(Clone)]
 pub struct Caller {
     nodes: Vec<(NodeId, Client)>,
     recorder: Recorder,
 }
 
-/// What a call came to.
+/// The outcome of a call.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// It was carried out, or looked up.
+    /// The call succeeded with this response.
     Done(Value),
-    /// It was refused for good, with this exception.
+    /// The call was rejected with a 4xx status and this exception name.
     Refused(String),
-    /// It changed nothing, because nobody was there.
+    /// The client could not connect, so the call had no effect.
     NotSent,
-    /// It may have been carried out, or may still be.
+    /// The call may have taken effect, or may still take effect.
     Unknown,
 }
 
 impl Caller {
-    /// One who calls the nodes of a cluster, whether they live or not.
+    /// Creates a caller for all nodes of a cluster, including nodes that are down.
     ///
     /// # Errors
-    /// If a node has an address that cannot be called.
+    /// If an API client cannot be created for a node's address.
     pub fn new(cluster: &Cluster, recorder: &Recorder) -> Result<Self, ClusterError> {
         let members = cluster.members().iter();
         let nodes = members.filter(|member| member.role == Role::Node);
         let nodes = nodes.filter_map(|member| {
             let id: u64 = member.name.strip_prefix('n')?.parse().ok()?;
-            let client = cluster.client(&[&member.name], PATIENCE);
+            let client = cluster.client(&[&member.name], TIMEOUT);
             Some(client.map(|client| (NodeId(id), client)))
         });
         Ok(Self {
@@ -57,22 +57,22 @@ impl Caller {
         self.nodes.len()
     }
 
-    /// The history that is written.
+    /// The recorder that calls are written to.
     #[must_use]
     pub fn recorder(&self) -> &Recorder {
         &self.recorder
     }
 
-    /// Client `client` calls the node at `place` in the list.
+    /// Sends a request as client number `client`. `node_index` wraps around the list of nodes. All retries of a request share its `intent`.
     pub async fn call(
         &self,
         client: u32,
-        place: usize,
+        node_index: usize,
         operation: &'static str,
         body: &Value,
         intent: &str,
     ) -> Outcome {
-        let (node, api) = &self.nodes[place % self.nodes.len()];
+        let (node, api) = &self.nodes[node_index % self.nodes.len()];
         let call = self.recorder.number();
         self.recorder.note(What::Invoke {
             call,
@@ -84,7 +84,7 @@ impl Caller {
         });
         let (what, outcome) = match api.look(operation, body.clone()).await {
             Ok(shown) => {
-                let body = essence(shown.output.clone());
+                let body = trim_response(shown.output.clone());
                 let index = shown.index;
                 let status = 200;
                 (

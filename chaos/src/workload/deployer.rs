@@ -1,4 +1,4 @@
-//! Whoever keeps a service in motion: a new revision and another number of tasks, again and again.
+//! A test client that repeatedly redeploys one service with a new revision and a random desired count.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::ground::{definition, revision};
-use super::{Caller, HOUSEKEEPER, Options, Outcome};
+use super::fixtures::{definition, revision};
+use super::{Caller, Options, Outcome, SETUP_CLIENT};
 
-/// How many tasks a service may be asked to have.
+/// The range of desired counts.
 const TASKS: std::ops::RangeInclusive<u32> = 2..=5;
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -22,7 +22,7 @@ pub(super) struct Deployer {
 }
 
 impl Deployer {
-    /// One for the service of this number: its name is another one in each run, and what is drawn is to be the same.
+    /// Creates the deployer for a service. Its random choices depend on the service's `number`, because the name differs between runs.
     pub(super) fn new(number: u64, service: String, options: &Options, caller: Caller) -> Self {
         let of_service = options.seed.rotate_left(8) ^ number;
         Self {
@@ -43,9 +43,9 @@ impl Deployer {
         }
     }
 
-    /// Registers a revision and has the service run it. What may have been carried out is wished for again: twice is as good as once.
+    /// Registers a revision and updates the service to it. Calls with an unknown outcome are retried, because a duplicate is harmless.
     async fn deploy(&mut self, stopped: &watch::Receiver<bool>) {
-        let mut place = self.rng.usize(0..self.caller.nodes());
+        let mut node_index = self.rng.usize(0..self.caller.nodes());
         let (mut wanted, count) = (None, self.rng.u32(TASKS));
         while !*stopped.borrow() {
             let (operation, body) = match &wanted {
@@ -57,14 +57,14 @@ impl Deployer {
             };
             let call = self
                 .caller
-                .call(HOUSEKEEPER, place, operation, &body, &self.service);
+                .call(SETUP_CLIENT, node_index, operation, &body, &self.service);
             match call.await {
                 Outcome::Done(registered) if wanted.is_none() => {
                     wanted = Some(revision(&registered));
                 }
                 Outcome::Done(_) | Outcome::Refused(_) => return,
                 Outcome::NotSent | Outcome::Unknown => {
-                    place += 1;
+                    node_index += 1;
                     sleep(PAUSE).await;
                 }
             }

@@ -1,16 +1,16 @@
-//! What clients do while a cluster is hurt: calls of the public API at every node, at a steady rate, each written down with what came of it.
+//! The client load during a run. Clients call the public API on all nodes at a steady rate, and every call is recorded in the history.
 //!
-//! Wishes are marked (`startedBy`, client tokens), tried again at another node when their outcome is unknown, and as far as anybody can tell carried
-//! out once. Besides tasks of their own, clients write and read tags, which show best whether an answer is of its time, and a few services are
-//! deployed anew all the while.
+//! Clients run tasks, and write and read tags, which are the best way to detect stale reads. A few services are redeployed
+//! continuously. A request with an unknown outcome is retried on another node. Requests carry a unique id in `startedBy` and
+//! `clientToken`, so that the invariants can check that each took effect only once.
 
 mod caller;
 mod client;
 mod deployer;
-mod ground;
-mod last_look;
+mod final_read;
+mod fixtures;
+mod request;
 mod sweep;
-mod wish;
 
 use std::time::Duration;
 
@@ -18,24 +18,24 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use caller::{Caller, Outcome};
-pub(crate) use ground::{insist, revision};
-pub use last_look::{come_to_rest, last_look};
+pub use final_read::{final_read, wait_for_convergence};
+pub(crate) use fixtures::{call_until_success, revision};
 pub use sweep::sweep;
 
-use ground::Ground;
+use fixtures::Fixtures;
 
-/// What clients do.
+/// The workload's settings.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What they wish for is drawn from it.
+    /// The seed for the clients' random requests.
     pub seed: u64,
-    /// Clients that call at the same time.
+    /// The number of concurrent clients.
     pub clients: u32,
-    /// Calls a second of all of them together. Fewer are made where answers take long.
+    /// The total number of requests per second. The actual rate is lower when responses are slow.
     pub rate: u32,
-    /// Services, each of which is deployed again and again.
+    /// The number of services, each of which is redeployed repeatedly.
     pub services: u32,
-    /// How long after one deployment the next begins.
+    /// The pause between two deployments of a service.
     pub deploy_every: Duration,
 }
 
@@ -51,34 +51,34 @@ impl Default for Options {
     }
 }
 
-/// Clients at work. They end with it, in the middle of their calls if it is dropped.
+/// A handle to the running clients. Dropping it cancels them, even in the middle of a call.
 pub struct Workload {
     stop: watch::Sender<bool>,
     clients: JoinSet<()>,
 }
 
-/// What clients need was not to be had.
+/// The workload could not be set up in time.
 #[derive(Debug, thiserror::Error)]
-#[error("clients cannot begin: {operation} came to nothing within {within:?}: {why}")]
+#[error("cannot set up the workload: {operation} did not succeed within {within:?}: {why}")]
 pub struct NotReady {
     pub(crate) operation: &'static str,
     pub(crate) within: Duration,
     pub(crate) why: String,
 }
 
-/// Makes what clients need (clusters to tag, definitions, services) and lets them begin.
+/// Creates the shared resources and starts the clients.
 ///
 /// # Errors
-/// If the cluster does not serve.
+/// If a resource cannot be created in time.
 pub async fn start(caller: Caller, options: &Options) -> Result<Workload, NotReady> {
-    let ground = Ground::prepare(&caller, options).await?;
+    let fixtures = Fixtures::prepare(&caller, options).await?;
     let (stop, stopped) = watch::channel(false);
     let mut clients = JoinSet::new();
     for number in 1..=options.clients {
-        let client = client::Client::new(number, options, caller.clone(), ground.clone());
+        let client = client::Client::new(number, options, caller.clone(), fixtures.clone());
         clients.spawn(client.run(stopped.clone()));
     }
-    for (number, service) in (0..).zip(ground.services.iter().cloned()) {
+    for (number, service) in (0..).zip(fixtures.services.iter().cloned()) {
         let deployer = deployer::Deployer::new(number, service, options, caller.clone());
         clients.spawn(deployer.run(stopped.clone()));
     }
@@ -86,7 +86,7 @@ pub async fn start(caller: Caller, options: &Options) -> Result<Workload, NotRea
 }
 
 impl Workload {
-    /// Lets every client finish its call, and ends.
+    /// Stops the clients, letting each finish its current call.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
         while let Some(ended) = self.clients.join_next().await {
@@ -99,5 +99,9 @@ impl Workload {
     }
 }
 
-/// Whoever calls beside the clients: who prepares, deploys, and looks last.
-const HOUSEKEEPER: u32 = 0;
+/// The client number recorded for setup calls, deployments and the final read.
+const SETUP_CLIENT: u32 = 0;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::final_read::{final_read as last_look, wait_for_convergence as come_to_rest};

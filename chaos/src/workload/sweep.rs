@@ -1,5 +1,5 @@
-//! Takes away what clients of earlier runs left on a cluster that stays. Nobody wrote down in the new history how it came there, so that
-//! promises would seem broken; and it takes room.
+//! Removes the resources that earlier runs left on a reused cluster. They use up capacity, and they would cause false violations
+//! because the new history does not contain their creation.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::NotReady;
-use super::ground::{JOB, OURS};
+use super::fixtures::{JOB, NAME_PREFIX};
 
-/// Services have to end their tasks.
-const WITHIN: Duration = Duration::from_secs(60);
+/// The time limit, which allows for services stopping their tasks.
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Takes it away, and waits until it is gone. What others made on the cluster stays.
+/// Deletes the resources of earlier runs and waits until they are gone. Resources that the workload did not create are kept.
 ///
 /// # Errors
-/// If some of it does not go, or nobody answers.
+/// If resources remain, or the API still fails, at the time limit.
 pub async fn sweep(client: &Client) -> Result<(), NotReady> {
     let begun = Instant::now();
     loop {
@@ -26,10 +26,10 @@ pub async fn sweep(client: &Client) -> Result<(), NotReady> {
             Ok(left) => format!("{left} services and tasks of an earlier run are left"),
             Err(error) => error.to_string(),
         };
-        if begun.elapsed() > WITHIN {
+        if begun.elapsed() > TIME_LIMIT {
             return Err(NotReady {
                 operation: "DeleteService",
-                within: WITHIN,
+                within: TIME_LIMIT,
                 why,
             });
         }
@@ -37,9 +37,9 @@ pub async fn sweep(client: &Client) -> Result<(), NotReady> {
     }
 }
 
-/// Gives how many services and tasks there were.
+/// Makes one attempt to delete the leftovers. Returns the number of services and tasks found.
 async fn remove(client: &Client) -> Result<usize, ClientError> {
-    // Agents make it when they come, if there are any; what is not there has no services to list.
+    // Listing services needs the default cluster, which does not exist unless an agent has registered.
     client
         .call("CreateCluster", json!({ "clusterName": "default" }))
         .await?;
@@ -60,7 +60,7 @@ async fn remove(client: &Client) -> Result<usize, ClientError> {
         .chain(tasks.iter().map(|arn| ("StopTask", json!({ "task": arn }))))
         .chain(clusters.map(|arn| ("DeleteCluster", json!({ "cluster": arn }))));
     for (operation, body) in calls {
-        // What is left is seen at the next look.
+        // After a failure, the next attempt finds the resource again.
         let _ = client.call(operation, body).await;
     }
     Ok(services.len() + tasks.len())
@@ -68,7 +68,7 @@ async fn remove(client: &Client) -> Result<usize, ClientError> {
 
 fn is_ours(arn: &Value) -> bool {
     let name = arn.as_str().and_then(|arn| arn.rsplit('/').next());
-    name.is_some_and(|name| name.starts_with(OURS))
+    name.is_some_and(|name| name.starts_with(NAME_PREFIX))
 }
 
 #[cfg(test)]
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_made_stays() {
+    fn only_workload_resources_are_removed() {
         assert!(is_ours(&json!("arn:x:service/default/chaos-1f-web-0")));
         assert!(!is_ours(&json!("arn:x:service/chaos-1f/web")));
         assert!(!is_ours(&json!("arn:x:cluster/default")));

@@ -1,4 +1,4 @@
-//! Calls put together again from the events of a history: who asked what, from when to when, and what it came to.
+//! Reconstructs API calls from a history by pairing each request with its response.
 
 use std::collections::BTreeMap;
 
@@ -7,47 +7,47 @@ use serde_json::Value;
 
 use super::{Event, What};
 
-/// One call of a client, from its beginning to its end.
+/// One API call: the request, its timing and its outcome.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// Its number in the history.
+    /// The call's id, unique within the history.
     pub id: u64,
-    /// Who called.
+    /// The client that sent the request.
     pub client: u32,
-    /// Which node was asked.
+    /// The node that the request was sent to.
     pub node: NodeId,
     /// The operation's name in ECS.
     pub operation: String,
-    /// The wish behind it.
+    /// Identifies the logical request. All retries of a request have the same value.
     pub intent: String,
-    /// The input.
+    /// The request body.
     pub body: Value,
-    /// When it was sent.
+    /// When the request was sent, in microseconds since the run began.
     pub invoked_us: u64,
-    /// When it ended for its client; the end of time for one that has not.
+    /// When the response arrived, or `u64::MAX` if none has.
     pub ended_us: u64,
-    /// What it came to.
+    /// The response, if there was one.
     pub outcome: Outcome,
-    /// The place in the log of the state that the answer shows, where it said so.
+    /// The log index of the state that the response reflects, if the response reported it.
     pub index: Option<u64>,
 }
 
-/// What a call came to.
+/// The result of a call, as its client saw it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// An answer arrived.
+    /// A response arrived.
     Answered {
         /// The HTTP status.
         status: u16,
         /// The output, or the exception.
         body: Value,
     },
-    /// None did, so far or ever.
+    /// No response has arrived, so the call may or may not have taken effect.
     Unknown,
 }
 
 impl Call {
-    /// The call that an invocation begins; `None` for any other event.
+    /// Creates a pending call from an `Invoke` event. Returns `None` for any other event.
     #[must_use]
     pub fn begun(event: &Event) -> Option<Self> {
         let What::Invoke {
@@ -75,14 +75,14 @@ impl Call {
         })
     }
 
-    /// Its answer arrived.
+    /// Records the call's response.
     pub fn end(&mut self, at_us: u64, status: u16, body: Value, index: Option<u64>) {
         self.ended_us = at_us;
         self.outcome = Outcome::Answered { status, body };
         self.index = index;
     }
 
-    /// The output, where the call succeeded.
+    /// The response body, if the call succeeded.
     #[must_use]
     pub fn output(&self) -> Option<&Value> {
         match &self.outcome {
@@ -91,7 +91,7 @@ impl Call {
         }
     }
 
-    /// The refusal's name, where the call was refused for good: whoever asks again gets no other answer unless the state changes.
+    /// The exception name, if the call was rejected with a 4xx status. A retry gets the same rejection unless the state changes.
     #[must_use]
     pub fn refusal(&self) -> Option<&str> {
         match &self.outcome {
@@ -102,7 +102,7 @@ impl Call {
         }
     }
 
-    /// Whether the caller was told in so many words that nothing was changed.
+    /// Whether the call definitely had no effect: it got a 4xx status, or a 5xx status with a message that says nothing changed.
     #[must_use]
     pub fn is_void(&self) -> bool {
         let Outcome::Answered { status, body } = &self.outcome else {
@@ -117,7 +117,7 @@ impl Call {
         *status >= 400 && (*status < 500 || says_so.iter().any(|one| text.contains(one)))
     }
 
-    /// A member of the input as text; empty if it is not there.
+    /// A string member of the request body, or an empty string if the member is missing.
     #[must_use]
     pub fn text(&self, member: &str) -> &str {
         self.body[member].as_str().unwrap_or_default()
@@ -147,7 +147,7 @@ pub fn calls(events: &[Event]) -> Vec<Call> {
     found
 }
 
-/// The last part of an ARN, or the whole text of what is none: an id, a name, `family:revision`.
+/// The part of an ARN after the last slash: an id, a name or `family:revision`. Text without a slash is returned unchanged.
 #[must_use]
 pub fn last_part(text: &str) -> &str {
     text.rsplit('/').next().unwrap_or(text)
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_clear_no_is_void() {
+    fn only_a_definite_rejection_is_void() {
         let answered = |status, message| {
             let body = json!({ "__type": "X", "message": message });
             calls(&[invoke(1, 1), returned(2, 1, status, body)]).remove(0)

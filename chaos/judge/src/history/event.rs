@@ -1,4 +1,5 @@
-//! The events of a history. Real runs write all of them; simulated ones have other ways to tell of faults and of what nodes are.
+//! The events of a history. Real runs and simulated runs share them, except that the simulation reports faults and node status by
+//! other means.
 
 use std::time::Duration;
 
@@ -6,21 +7,21 @@ use quorate_core::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Something that happened, and when.
+/// A timestamped entry of a history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// Microseconds since the run began, by one clock for all.
+    /// Microseconds since the run began. All events use the same clock.
     pub at_us: u64,
-    /// What.
+    /// The kind of event and its data.
     #[serde(flatten)]
     pub what: What,
 }
 
 impl Event {
-    /// What happened `at` after the run began.
+    /// Creates an event. `at` is the time since the run began.
     ///
     /// # Panics
-    /// After 584,000 years.
+    /// If `at` overflows a `u64` of microseconds, which is 584,000 years.
     #[must_use]
     pub fn at(at: Duration, what: What) -> Self {
         let at_us =
@@ -29,199 +30,200 @@ impl Event {
     }
 }
 
-/// What can happen.
+/// The kinds of events, with their data.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum What {
-    /// The run began: the first line of a real one. Members are called `n1`, `n2` and `a1`, `a2`, by node id and host.
+    /// The run began. This is the first event of a real run. Nodes are named `n1`, `n2` by node id, and agents `a1`, `a2` by host number.
     Run {
-        /// What is tried.
+        /// The name of the experiment.
         name: String,
-        /// What its plan was drawn from.
+        /// The seed from which the fault plan was generated.
         seed: u64,
-        /// The command that does it all again.
+        /// The command that repeats the run.
         repeat: String,
         /// How many nodes there are.
         nodes: u32,
         /// How many agents there are.
         agents: u32,
-        /// When it began, in seconds since 1970.
+        /// When the run began, in seconds since the Unix epoch.
         began_at: u64,
-        /// Whether nobody could see what runs on the agents' hosts: Docker's containers are not looked at.
+        /// Whether containers went unobserved. This is the case with the Docker runtime.
         #[serde(default)]
         hides_containers: bool,
     },
-    /// Another part of the run began.
+    /// The run entered a new phase.
     Phase {
-        /// Which.
+        /// The new phase.
         phase: Phase,
     },
-    /// Something is broken on purpose from now on.
+    /// A fault was injected.
     FaultBegan {
-        /// Its name in the plan, unique in the run.
+        /// The fault's name in the plan, unique within the run.
         fault: String,
         /// What kind of fault it is, such as `node-kill`.
         action: String,
-        /// The members that it hits: `n1`, `a2`.
+        /// The affected members, such as `n1` and `a2`.
         targets: Vec<String>,
-        /// With what values, for people.
+        /// The fault's parameters, for display.
         parameters: Value,
     },
-    /// It is whole again.
+    /// A fault was reverted.
     FaultEnded {
-        /// Which, by the same name.
+        /// The name from the matching `FaultBegan` event.
         fault: String,
-        /// What shows that it had an effect: packets dropped, milliseconds paused. Nothing if nothing does.
+        /// Evidence that the fault had an effect, such as the number of dropped packets. `None` if there is no evidence.
         evidence: Option<String>,
     },
-    /// Something that people want to know and promises do not: why a run was aborted, a process that had to be killed.
+    /// A remark for human readers, such as why the run was aborted. Invariants ignore it.
     Note {
-        /// In words.
+        /// The text of the remark.
         text: String,
     },
-    /// A client sent a call. What it came to follows under the same number, unless the run ended first.
+    /// A client sent a request. A later event with the same call id gives the outcome, unless the run ends first.
     Invoke {
-        /// Its number in the history.
+        /// The call's id, unique within the history.
         call: u64,
-        /// Who called.
+        /// The client that sent the request.
         client: u32,
-        /// Which node was asked.
+        /// The node that the request was sent to.
         node: NodeId,
         /// The operation's name in ECS.
         operation: String,
-        /// The wish behind it: attempts of one wish share it.
+        /// Identifies the logical request. All retries of a request have the same value.
         intent: String,
-        /// The input.
+        /// The request body.
         body: Value,
     },
-    /// The answer arrived.
+    /// A response arrived.
     Return {
-        /// Of which call.
+        /// The call's id.
         call: u64,
         /// The HTTP status.
         status: u16,
-        /// The output, or the exception. Real runs leave out what no promise looks at.
+        /// The output or the exception. Real runs omit the members that no invariant reads.
         body: Value,
-        /// The place in the log of the state that it shows, where the answer said so.
+        /// The log index of the state that the response reflects, if the response reported it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         index: Option<u64>,
     },
-    /// Nobody took the connection, so that the call never left its client.
+    /// The client could not connect, so the request was never sent.
     NotSent {
-        /// Which call.
+        /// The call's id.
         call: u64,
     },
-    /// No answer will arrive. The call may have been carried out, or may still be.
+    /// No response will arrive. The request may have taken effect, or may still take effect.
     Unknown {
-        /// Which call.
+        /// The call's id.
         call: u64,
     },
-    /// A container's life, as its host's runtime saw it; whether an agent noticed is another matter.
+    /// A container changed state according to the host's runtime. The agent may not have noticed the change.
     Container {
         /// The host.
         host: u32,
-        /// The runtime's id for it, unique in the run.
+        /// The runtime's container id, unique within the run.
         id: String,
-        /// The instance it was started for.
+        /// The container instance that the container was started for.
         instance: String,
-        /// Its task.
+        /// The id of the container's task.
         task: String,
-        /// Its name in the definition.
+        /// The container's name in the task definition.
         name: String,
-        /// Index of the assignment that it was started by.
+        /// The fencing token: the log index of the assignment that started the container.
         fencing: u64,
-        /// What happened to it.
+        /// The container's new state.
         now: ContainerNow,
     },
-    /// A machine is a copy of another, with the identity of its agent.
+    /// A machine was cloned, including its agent's identity.
     Cloned {
         /// The copy.
         host: u32,
         /// The original.
         of: u32,
     },
-    /// An incarnation of a node began.
+    /// A node process started.
     NodeUp {
-        /// Which.
+        /// The node that started.
         node: NodeId,
     },
-    /// It ended.
+    /// A node process exited.
     NodeDown {
-        /// Which.
+        /// The node that exited.
         node: NodeId,
     },
-    /// A node's own log says who leads; so a leader that came and went between two questions is known, too.
+    /// A node's log output named a leader. This reveals leaders that were elected and replaced between two status polls.
     Leads {
-        /// Whose log.
+        /// The node that logged the line.
         node: NodeId,
-        /// In which term.
+        /// The Raft term.
         term: u64,
-        /// Who, as far as it knows.
+        /// The leader of that term, if the node knows it.
         leader: Option<NodeId>,
     },
-    /// A node said how it is.
+    /// A node responded to a status poll.
     NodeSaid(NodeSaid),
-    /// An incarnation of an agent began.
+    /// An agent process started.
     AgentUp {
-        /// Where.
+        /// The agent's host.
         host: u32,
     },
-    /// It ended; the containers of the host live on.
+    /// An agent process exited. The host's containers keep running.
     AgentDown {
-        /// Where.
+        /// The agent's host.
         host: u32,
     },
-    /// Whatever was broken is whole, whoever was down is up, and nothing will be broken again.
+    /// All faults have been reverted, all members are running, and no further faults will be injected.
     Healed,
 }
 
-/// The parts of a real run.
+/// The phases of a real run, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Nothing is broken yet, and everything should be well.
+    /// No fault has been injected yet, and the cluster should be healthy.
     Steady,
-    /// Things are broken.
+    /// Faults are being injected.
     Faults,
-    /// Nothing is broken any more, and everything should become well.
+    /// All faults have been reverted, and the cluster should recover.
     Recovery,
-    /// Everything came to rest, and is looked at once more.
+    /// The cluster has converged, and its final state is read.
     AtRest,
 }
 
-/// What a node said of itself.
+/// A node's response to a status poll.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSaid {
-    /// Which node.
+    /// The node that responded.
     pub node: NodeId,
-    /// When it was asked, in microseconds since the run began: what others had reached by then, a new leader has.
+    /// When the poll was sent, in microseconds since the run began. A new leader must have every entry observed before this time.
     pub asked_us: u64,
-    /// The how manieth of its lives this is; any number that rises will do.
-    pub life: u64,
-    /// Its term.
+    /// Identifies the node's process. The number increases with each restart.
+    #[serde(rename = "life")]
+    pub incarnation: u64,
+    /// The node's current term.
     pub term: u64,
-    /// Whether it leads.
+    /// Whether the node considers itself the leader.
     pub is_leader: bool,
-    /// The end of its log.
+    /// The index of the node's last log entry.
     pub last_index: u64,
-    /// How far its state is.
+    /// The index of the last entry that the node has applied.
     pub applied_index: u64,
-    /// The digest of its state there, if it was asked for.
+    /// The digest of the state at `applied_index`, if the poll requested it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
 }
 
-/// What happened to a container.
+/// The state that a container has just entered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ContainerNow {
-    /// Its process began.
+    /// The container's process started.
     Started,
-    /// Its process ended.
+    /// The container's process exited.
     Ended {
-        /// How.
+        /// The exit code, if known.
         code: Option<i32>,
     },
-    /// It is gone.
+    /// The container was removed from the host.
     Removed,
 }

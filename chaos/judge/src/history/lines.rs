@@ -1,29 +1,29 @@
-//! A history as text: one event a line, in JSON, in the order in which things happened.
+//! Reads and writes a history as JSON Lines: one event per line, in time order.
 
 use std::io::{self, BufRead, Write};
 
 use super::Event;
 
-/// A text that is no history.
+/// An error while reading a history.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     /// Reading failed.
-    #[error("read history")]
+    #[error("cannot read the history")]
     Io(#[from] io::Error),
-    /// A line is no event.
-    #[error("line {line} of the history is no event")]
+    /// A line is not a valid event.
+    #[error("line {line} of the history is not a valid event")]
     Line {
-        /// Which, counted from 1.
+        /// The line number, counted from 1.
         line: usize,
-        /// Why.
+        /// The parse error.
         source: serde_json::Error,
     },
 }
 
-/// Writes `events`, one a line.
+/// Writes `events`, one per line.
 ///
 /// # Errors
-/// Those of `to`.
+/// If writing to `to` fails.
 pub fn write(events: &[Event], to: &mut impl Write) -> io::Result<()> {
     for event in events {
         serde_json::to_writer(&mut *to, event)?;
@@ -32,15 +32,15 @@ pub fn write(events: &[Event], to: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads what [`write`] wrote, or a recorder, all at once. A long history is better taken by [`Events`].
+/// Reads a complete history into memory. Use [`Events`] to stream a long history.
 ///
 /// # Errors
-/// If reading fails, or a line is no event.
+/// If reading fails, or a line is not a valid event.
 pub fn read(from: impl BufRead) -> Result<Vec<Event>, HistoryError> {
     Events::of(from).collect()
 }
 
-/// The events of a history, one after the other. A last line that was cut off, because its writer was killed, is left out.
+/// An iterator over the events of a history. It ignores a truncated last line, which is left when the writer is killed.
 pub struct Events<R> {
     from: R,
     text: Vec<u8>,
@@ -48,7 +48,7 @@ pub struct Events<R> {
 }
 
 impl<R: BufRead> Events<R> {
-    /// The events that `from` tells of.
+    /// Creates an iterator that reads events from `from`.
     pub fn of(from: R) -> Self {
         Self {
             from,
@@ -116,7 +116,7 @@ mod tests {
         What::NodeSaid(NodeSaid {
             node,
             asked_us: 3,
-            life: 1,
+            incarnation: 1,
             term: 4,
             is_leader: true,
             last_index: 9,

@@ -1,19 +1,23 @@
-//! What happened in a run, as data: calls and their outcomes, containers, nodes, agents, faults. The same form judges simulated runs and
-//! real ones; nothing here knows which it was.
+//! The record of a run: API calls and their outcomes, faults, and state changes of containers, nodes and agents. Simulated and
+//! real runs use the same format.
 //!
-//! A run that lasts is written by a [`Recorder`], a line an event, and read again by [`read`]. One that ends with its process may keep it in
-//! memory as a [`History`].
+//! A [`Recorder`] writes a history to a file, one event per line, and [`read`] loads it. A run that does not need a file can keep
+//! its events in memory in a [`History`].
 
-mod book;
 mod calls;
-mod essence;
 mod event;
 mod lines;
+mod memory;
 mod recorder;
+mod trim;
 
-pub use book::History;
 pub use calls::{Call, Outcome, calls, last_part};
-pub use essence::essence;
 pub use event::{ContainerNow, Event, NodeSaid, Phase, What};
 pub use lines::{Events, HistoryError, read, write};
+pub use memory::History;
 pub use recorder::{HISTORY_FILE, Recorder};
+pub use trim::trim_response;
+
+// The name from earlier releases.
+#[doc(hidden)]
+pub use trim::trim_response as essence;

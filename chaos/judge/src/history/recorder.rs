@@ -1,4 +1,4 @@
-//! Writes a real run down while it happens: one file, one line an event, in the order of their times.
+//! Records a real run to a file while it is in progress, one event per line, in time order.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -10,21 +10,21 @@ use parking_lot::Mutex;
 
 use super::{Event, What};
 
-/// The history's name in the directory of a run.
+/// The name of the history file in a run's directory.
 pub const HISTORY_FILE: &str = "history.jsonl";
 
 /// Writes events as they happen. Clones write to the same file.
 ///
-/// Each line is handed to the system at once, so that a history ends where its writer did, however that ended.
+/// Writes are unbuffered, so the history is complete up to the last event even if the process is killed.
 #[derive(Clone)]
 pub struct Recorder(Arc<Shared>);
 
 struct Shared {
     began: Instant,
-    book: Mutex<Book>,
+    inner: Mutex<Inner>,
 }
 
-struct Book {
+struct Inner {
     file: File,
     calls: u64,
     /// The first write that failed; nothing is written after it.
@@ -32,28 +32,28 @@ struct Book {
 }
 
 impl Recorder {
-    /// Begins the history of a run in a directory, which is made if it is not there. The run begins now.
+    /// Creates the history file in `directory`, creating the directory if needed. Event times count from this call.
     ///
     /// # Errors
-    /// If it cannot be written, or there is one already.
+    /// If the file cannot be created or already exists.
     pub fn create(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let file = File::create_new(directory.join(HISTORY_FILE))?;
-        let book = Book {
+        let inner = Inner {
             file,
             calls: 0,
             error: None,
         };
         Ok(Self(Arc::new(Shared {
             began: Instant::now(),
-            book: Mutex::new(book),
+            inner: Mutex::new(inner),
         })))
     }
 
-    /// Something happened just now.
+    /// Appends an event with the current time. [`Recorder::finish`] reports any write error.
     pub fn note(&self, what: What) {
-        let mut book = self.0.book.lock();
-        if book.error.is_some() {
+        let mut inner = self.0.inner.lock();
+        if inner.error.is_some() {
             return;
         }
         // The clock is read under the lock, so that lines are in the order of their times.
@@ -61,17 +61,17 @@ impl Recorder {
         let written = serde_json::to_vec(&event).map_err(io::Error::from);
         let written = written.and_then(|mut line| {
             line.push(b'\n');
-            book.file.write_all(&line)
+            inner.file.write_all(&line)
         });
-        book.error = written.err();
+        inner.error = written.err();
     }
 
-    /// A number for the next call.
+    /// Allocates the id of the next call.
     #[must_use]
     pub fn number(&self) -> u64 {
-        let mut book = self.0.book.lock();
-        book.calls += 1;
-        book.calls
+        let mut inner = self.0.inner.lock();
+        inner.calls += 1;
+        inner.calls
     }
 
     /// How long the run has lasted.
@@ -80,15 +80,15 @@ impl Recorder {
         self.0.began.elapsed()
     }
 
-    /// Makes sure that all of it is on the disk.
+    /// Fsyncs the history file.
     ///
     /// # Errors
-    /// If any line could not be written: such a history proves nothing.
+    /// If the fsync or any earlier write failed. An incomplete history cannot be checked reliably.
     pub fn finish(&self) -> io::Result<()> {
-        let mut book = self.0.book.lock();
-        match book.error.take() {
+        let mut inner = self.0.inner.lock();
+        match inner.error.take() {
             Some(error) => Err(error),
-            None => book.file.sync_all(),
+            None => inner.file.sync_all(),
         }
     }
 }
