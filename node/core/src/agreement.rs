@@ -9,18 +9,18 @@ use crate::time::Millis;
 /// A node's verdict on the digests of one index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All say the same.
+    /// All nodes reported the same digest.
     Equal,
-    /// More than half of the voters say the same, and these say something else: they are wrong.
+    /// A majority of the voters agree on a digest. The listed nodes reported a different digest, so they have diverged.
     Wrong(Vec<NodeId>),
-    /// They differ and none has a majority, so any of them may be wrong.
+    /// The digests differ and none has a majority, so any node may have diverged.
     Undecided,
 }
 
 /// Compares the reported digests. Learners are checked, but count towards no majority.
 #[must_use]
-pub fn judge(said: &BTreeMap<NodeId, Digest>, voters: &[NodeId]) -> Verdict {
-    let mut digests = said.values();
+pub fn compare_digests(reported: &BTreeMap<NodeId, Digest>, voters: &[NodeId]) -> Verdict {
+    let mut digests = reported.values();
     let first = digests.next();
     if digests.all(|digest| Some(digest) == first) {
         return Verdict::Equal;
@@ -28,22 +28,26 @@ pub fn judge(said: &BTreeMap<NodeId, Digest>, voters: &[NodeId]) -> Verdict {
     let has_majority = |digest: &&Digest| {
         let agree = voters
             .iter()
-            .filter(|node| said.get(*node) == Some(*digest));
+            .filter(|node| reported.get(*node) == Some(*digest));
         2 * agree.count() > voters.len()
     };
-    let Some(right) = said.values().find(has_majority) else {
+    let Some(right) = reported.values().find(has_majority) else {
         return Verdict::Undecided;
     };
-    let others = said.iter().filter(|(_, digest)| *digest != right);
+    let others = reported.iter().filter(|(_, digest)| *digest != right);
     Verdict::Wrong(others.map(|(node, _)| *node).collect())
 }
 
-/// Whether an entry proposed `at` this time is one at which digests are taken: the first in each span of `every_ms`. `before` is the time of
-/// the entry before it. Only the log decides, so that a node whose state is wrong takes them at the same entries as the others.
+/// Whether nodes compute a digest after the entry proposed at `at`. They do so for the first entry in each interval of
+/// `every_ms`. `before` is the time of the previous entry. The result depends only on the log, so a diverged node picks the same
+/// entries as the other nodes.
 #[must_use]
 pub fn is_mark(before: Millis, at: Millis, every_ms: u64) -> bool {
     at.0 / every_ms > before.0 / every_ms
 }
+
+#[doc(hidden)]
+pub use crate::released::agreement::*;
 
 #[cfg(test)]
 mod tests {
@@ -51,21 +55,25 @@ mod tests {
 
     const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-    /// Node 1 says the first, and so on; 0 is a node that says nothing.
-    fn said(digests: &[u8]) -> BTreeMap<NodeId, Digest> {
-        let said = (1..).zip(digests).filter(|(_, digest)| **digest != 0);
-        said.map(|(node, digest)| (NodeId(node), Digest([*digest; 32])))
+    /// Builds the reports of nodes 1, 2 and so on. A 0 means that the node reported no digest.
+    fn reported(digests: &[u8]) -> BTreeMap<NodeId, Digest> {
+        let reported = (1..).zip(digests).filter(|(_, digest)| **digest != 0);
+        reported
+            .map(|(node, digest)| (NodeId(node), Digest([*digest; 32])))
             .collect()
     }
 
     #[test]
     fn the_minority_is_wrong() {
         let wrong = |nodes: &[u64]| Verdict::Wrong(nodes.iter().copied().map(NodeId).collect());
-        assert_eq!(judge(&said(&[7, 7, 7]), &VOTERS), Verdict::Equal);
-        assert_eq!(judge(&said(&[7, 7, 8]), &VOTERS), wrong(&[3]));
-        assert_eq!(judge(&said(&[8, 7, 7]), &VOTERS), wrong(&[1]));
         assert_eq!(
-            judge(&said(&[7, 7, 7, 8]), &VOTERS),
+            compare_digests(&reported(&[7, 7, 7]), &VOTERS),
+            Verdict::Equal
+        );
+        assert_eq!(compare_digests(&reported(&[7, 7, 8]), &VOTERS), wrong(&[3]));
+        assert_eq!(compare_digests(&reported(&[8, 7, 7]), &VOTERS), wrong(&[1]));
+        assert_eq!(
+            compare_digests(&reported(&[7, 7, 7, 8]), &VOTERS),
             wrong(&[4]),
             "a learner"
         );
@@ -73,13 +81,22 @@ mod tests {
 
     #[test]
     fn without_a_majority_no_node_counts_as_diverged() {
-        assert_eq!(judge(&said(&[]), &VOTERS), Verdict::Equal);
-        assert_eq!(judge(&said(&[7]), &VOTERS), Verdict::Equal);
-        assert_eq!(judge(&said(&[7, 8]), &VOTERS), Verdict::Undecided);
-        assert_eq!(judge(&said(&[7, 8, 9]), &VOTERS), Verdict::Undecided);
-        assert_eq!(judge(&said(&[7, 8]), &VOTERS[..2]), Verdict::Undecided);
-        let with_learners = said(&[7, 0, 0, 8, 8]);
-        assert_eq!(judge(&with_learners, &VOTERS), Verdict::Undecided);
+        assert_eq!(compare_digests(&reported(&[]), &VOTERS), Verdict::Equal);
+        assert_eq!(compare_digests(&reported(&[7]), &VOTERS), Verdict::Equal);
+        assert_eq!(
+            compare_digests(&reported(&[7, 8]), &VOTERS),
+            Verdict::Undecided
+        );
+        assert_eq!(
+            compare_digests(&reported(&[7, 8, 9]), &VOTERS),
+            Verdict::Undecided
+        );
+        assert_eq!(
+            compare_digests(&reported(&[7, 8]), &VOTERS[..2]),
+            Verdict::Undecided
+        );
+        let with_learners = reported(&[7, 0, 0, 8, 8]);
+        assert_eq!(compare_digests(&with_learners, &VOTERS), Verdict::Undecided);
     }
 
     #[test]

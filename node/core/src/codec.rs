@@ -1,4 +1,4 @@
-//! Bytes for the log, for other nodes and for snapshots: MessagePack with named members, so that members can be added.
+//! Encodes log entries, messages between nodes and snapshots. The format is MessagePack with named fields, so that fields can be added.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use crate::command::{Entry, Item, Outcome};
 use crate::time::Millis;
 
-/// Bytes that are not what they should be: written by a newer program, or damaged.
+/// Bytes could not be decoded, because they are corrupt or were written by a newer release.
 #[derive(Debug, thiserror::Error)]
 #[error("decode {what}")]
 pub struct CodecError {
@@ -25,7 +25,7 @@ impl CodecError {
     }
 }
 
-/// MessagePack: an array of up to 15 elements, the number in the lower half.
+/// The MessagePack marker of an array of up to 15 elements. The low four bits hold the length.
 const ARRAY: u8 = 0x90;
 /// MessagePack: an array with a length of 16 bits.
 const ARRAY_16: u8 = 0xdc;
@@ -49,14 +49,14 @@ impl Entry {
         encode(self).into()
     }
 
-    /// The bytes of an entry whose items are encoded already: the same as [`Entry::encode`] gives.
+    /// Encodes an entry from already encoded items. The result equals the result of [`Entry::encode`].
     #[must_use]
     pub fn encode_with(at: Millis, items: &[Bytes]) -> Bytes {
         let mut bytes = encode(&Entry {
             at,
             items: Vec::new(),
         });
-        // The items come last: in place of the empty array go the length and the items' own bytes.
+        // The items are the last field, so replace the trailing empty array with the length and the encoded items.
         let empty = bytes.pop();
         assert_eq!(empty, Some(ARRAY), "an entry ends with its items");
         match u16::try_from(items.len()) {
@@ -79,7 +79,7 @@ impl Entry {
 }
 
 impl Item {
-    /// The item's bytes on the way to the leader.
+    /// Encodes the item for forwarding to the leader.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         encode(self).into()
@@ -91,7 +91,7 @@ impl Item {
     }
 }
 
-/// An outcome's bytes on the way back from the leader.
+/// Encodes an outcome for the leader's response to a forwarded item.
 #[must_use]
 pub fn encode_outcome(outcome: &Outcome) -> Bytes {
     encode(outcome).into()

@@ -40,43 +40,44 @@ pub use service::{
     ServiceUpdate, Transition,
 };
 pub use tags::Tagged;
-pub use task::{Asked, ClientToken, Missed, NewContainer, NewTask, Reservation};
+pub use task::{ClientToken, Missed, NewContainer, NewTask, RequestedRules, Reservation};
 pub use task_set::{NewTaskSet, TaskSetDeletion, TaskSetRejection, TaskSetUpdate};
 pub use volume::{Transfer, VolumeAction, VolumeChange};
 
-/// One entry of the Raft log: commands that were waiting together, in order, and the leader's time.
+/// One entry of the Raft log: an ordered batch of commands, and the leader's time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// When the leader proposed it. `apply` takes the greater of this and the time the state has reached.
     pub at: Millis,
-    /// At least one.
+    /// The commands. Never empty.
     pub items: Vec<Item>,
 }
 
-/// One command, and the change it stands for.
+/// One command, with its request id and its caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// Equal ids are applied once.
+    /// The id by which retries are deduplicated.
     pub request: RequestId,
     /// What to do.
     pub command: Command,
-    /// Whose call it is (ARN); `None`: what the control plane and its agents do by themselves.
+    /// The caller's ARN, or `None` for commands of the control plane and its agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<Arc<str>>,
 }
 
-/// A decision, with everything decided: ids, instance, ports. `apply` only checks that it still fits.
+/// A change to the state. The leader has already made every choice (ids, instances, ports), and `apply` only validates it against
+/// the current state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// CreateCluster: makes a cluster, or revives an INACTIVE one; an ACTIVE one is left as it is.
+    /// CreateCluster: creates a cluster, or reactivates an INACTIVE cluster. An ACTIVE cluster is unchanged.
     CreateCluster {
         /// Its name.
         name: ClusterName,
         /// Its tags.
         tags: Tags,
-        /// settings, configuration and the like, verbatim.
+        /// The request's other members, such as `settings` and `configuration`, verbatim.
         document: Document,
-        /// What it runs tasks on.
+        /// The capacity providers and the default strategy.
         #[serde(default)]
         capacity: Capacity,
     },
@@ -84,10 +85,10 @@ pub enum Command {
     UpdateCluster {
         /// Its name.
         name: ClusterName,
-        /// settings, configuration and the like, with the update worked in.
+        /// The cluster's complete document after the update.
         document: Document,
     },
-    /// DeleteCluster: refused while anything lives in it.
+    /// DeleteCluster: rejected while the cluster has tasks, instances or services.
     DeleteCluster {
         /// Its name.
         name: ClusterName,
@@ -98,46 +99,46 @@ pub enum Command {
         family: Family,
         /// The request, verbatim, without its tags.
         document: Document,
-        /// The same, parsed by the leader.
+        /// The document as parsed by the leader.
         spec: Arc<DefinitionSpec>,
         /// Its tags.
         tags: Tags,
-        /// ARN of who registered it.
+        /// The ARN of the principal that registered it.
         registered_by: String,
     },
     /// DeregisterTaskDefinition.
     DeregisterDefinition {
-        /// Which.
+        /// The task definition revision.
         id: DefinitionId,
     },
-    /// DeleteTaskDefinitions: those that are INACTIVE go as soon as nothing uses them; others are left alone.
+    /// DeleteTaskDefinitions: removes INACTIVE revisions as soon as nothing uses them. ACTIVE revisions are skipped.
     DeleteDefinitions {
-        /// Which.
+        /// The task definition revisions.
         ids: Vec<DefinitionId>,
     },
     /// From reconciliation: checks the revisions whose deletion is due, and removes the unused ones.
     PurgeDefinitions,
-    /// TagResource: each tag new, or in the place of the one with its key.
+    /// TagResource: adds tags, replacing existing tags with the same keys.
     Tag {
-        /// What.
+        /// The resource to tag.
         resource: Tagged,
-        /// At least one.
+        /// The tags to add. Never empty.
         tags: Tags,
     },
-    /// UntagResource: keys that are not there are left out.
+    /// UntagResource: removes tags. Unknown keys are ignored.
     Untag {
-        /// What.
+        /// The resource to untag.
         resource: Tagged,
-        /// At least one.
+        /// The keys to remove. Never empty.
         keys: Vec<String>,
     },
     /// PutAccountSetting, PutAccountSettingDefault, DeleteAccountSetting.
     PutSetting {
-        /// Whose (ARN); `None` is the account's default.
+        /// The ARN of the principal, or `None` for the account's default.
         principal: Option<String>,
         /// Its name.
         name: String,
-        /// `None` deletes it.
+        /// The new value, or `None` to delete the setting.
         value: Option<String>,
     },
     /// CreateAccessKey.
@@ -146,106 +147,106 @@ pub enum Command {
     UpdateAccessKey(AccessKeyUpdate),
     /// DeleteAccessKey.
     DeleteAccessKey(AccessKeyDeletion),
-    /// RunTask and StartTask: tasks that have been placed. All or none.
+    /// RunTask and StartTask: atomically starts tasks that the leader has placed.
     StartTasks {
-        /// The client's token, where it gave one.
+        /// The client's idempotency token, if any.
         token: Option<ClientToken>,
-        /// At least one.
+        /// The placed tasks. Never empty.
         tasks: Vec<NewTask>,
-        /// By which rules they were placed; kept for those who ask why.
+        /// The placement rules, recorded so that the decision can be explained later.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        asked: Option<Box<Asked>>,
+        asked: Option<Box<RequestedRules>>,
     },
     /// StopTask, or a stop that reconciliation decided.
     StopTask {
-        /// Which.
+        /// The task.
         task: TaskId,
-        /// Why, in ECS's codes.
+        /// ECS's stop code.
         code: StopCode,
-        /// Why, for people.
+        /// The human-readable reason.
         reason: String,
     },
-    /// An agent's session begins: a new instance, or one that returns.
+    /// Begins an agent's session, for a new or a returning instance.
     RegisterInstance(Box<NewInstance>),
     /// An agent's session ended.
     Disconnect {
-        /// Whose.
+        /// The container instance.
         instance: InstanceId,
-        /// Which session; a newer one is left alone.
+        /// The session that ended. A newer session is not affected.
         session: SessionId,
     },
     /// DeregisterContainerInstance.
     DeregisterInstance {
-        /// Which.
+        /// The container instance.
         instance: InstanceId,
-        /// Also with tasks on it.
+        /// Whether to deregister the instance even if it has tasks.
         force: bool,
     },
-    /// PutAttributes: custom attributes, each new or in the place of what was there. All or none.
+    /// PutAttributes: atomically adds or replaces custom attributes.
     PutAttributes {
-        /// At least one.
+        /// The attributes to set. Never empty.
         attributes: Vec<InstanceAttribute>,
     },
-    /// DeleteAttributes: custom attributes; those that are not there are left out.
+    /// DeleteAttributes: removes custom attributes. Unknown names are ignored.
     DeleteAttributes {
-        /// At least one; their values do not count.
+        /// The attributes to remove. Never empty. Their values are ignored.
         attributes: Vec<InstanceAttribute>,
     },
-    /// UpdateContainerInstancesState: no more tasks for these (DRAINING), or tasks again (ACTIVE).
+    /// UpdateContainerInstancesState: sets instances to DRAINING (no new tasks) or back to ACTIVE.
     SetDraining {
-        /// Which; those that were deregistered are left alone.
+        /// The instances. Deregistered instances are skipped.
         instances: Vec<InstanceId>,
-        /// DRAINING, not ACTIVE.
+        /// `true` for DRAINING, `false` for ACTIVE.
         is_draining: bool,
     },
     /// Gives up the tasks of a silent instance: by an operator, or by reconciliation before state version 9. From that version on, tasks with a
     /// sticky volume are only marked as lost.
     LoseInstance {
-        /// Which.
+        /// The container instance.
         instance: InstanceId,
-        /// The session it had when the leader decided; a newer one cancels the loss.
+        /// The instance's session when the leader decided. A newer session cancels the loss.
         session: SessionId,
     },
-    /// What an agent saw.
+    /// Records an agent's report on its tasks.
     Observe {
-        /// Which agent's instance.
+        /// The reporting agent's instance.
         instance: InstanceId,
-        /// Its session.
+        /// The agent's session.
         session: SessionId,
-        /// One for each task that changed.
+        /// One report for each task that changed.
         tasks: Vec<TaskObserved>,
     },
-    /// From reconciliation: overdue stops that the agent never confirmed.
+    /// From reconciliation: ends tasks whose stop the agent did not confirm in time.
     ExpireStops {
-        /// Which.
+        /// The tasks.
         tasks: Vec<TaskId>,
     },
-    /// From reconciliation: STOPPED tasks that have been visible long enough.
+    /// From reconciliation: deletes STOPPED tasks whose retention period has passed.
     Forget {
-        /// Which.
+        /// The tasks.
         tasks: Vec<TaskId>,
     },
-    /// A node makes itself known: its addresses, and the disk it votes with.
+    /// Records a node's addresses, and the disk that it votes with.
     RecordNode {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// Its disk; another one later is refused.
+        /// The id of the node's disk. A later record with a different disk is rejected.
         store: StoreId,
-        /// host:port for nodes and agents.
+        /// The `host:port` that other nodes and agents connect to.
         peer_address: String,
-        /// host:port for people.
+        /// The `host:port` of the API.
         api_address: String,
-        /// Version of its program.
+        /// The node's release version.
         version: String,
-        /// The newest version of the state that its program knows.
+        /// The newest state version that the node supports.
         #[serde(default)]
         state_version: StateVersion,
     },
-    /// A node is invited, comes, is promoted, or leaves.
+    /// Invites, admits, promotes or removes a node.
     ChangeNode(Box<NodeChange>),
-    /// The cluster goes on to a newer version of its state.
+    /// Raises the cluster's state version.
     RaiseVersion(Raise),
-    /// Does nothing. It is the command of a version to come, in a build that upgrades are tested with.
+    /// Does nothing. It stands in for a future version's command in the build that tests upgrades.
     #[cfg(feature = "next-version")]
     Rehearse,
     /// CreateService.
@@ -254,9 +255,9 @@ pub enum Command {
     UpdateService(Box<ServiceUpdate>),
     /// DeleteService.
     DeleteService {
-        /// Which.
+        /// The service.
         service: ServiceKey,
-        /// Also while it wants tasks.
+        /// Whether to delete the service even if its desired count is above 0.
         force: bool,
     },
     /// CreateTaskSet.
@@ -265,29 +266,29 @@ pub enum Command {
     UpdateTaskSet(TaskSetUpdate),
     /// DeleteTaskSet.
     DeleteTaskSet(TaskSetDeletion),
-    /// UpdateServicePrimaryTaskSet: the one that is PRIMARY now.
+    /// UpdateServicePrimaryTaskSet: makes this task set PRIMARY.
     MakePrimary(TaskSetKey),
     /// StopServiceDeployment.
     StopDeployment {
-        /// Which.
+        /// The deployment.
         deployment: DeploymentId,
-        /// Whether the last completed deployment is to come back.
+        /// Whether to roll back to the last completed deployment.
         is_rollback: bool,
     },
-    /// ContinueServiceDeployment: how a deployment that waits goes on.
+    /// ContinueServiceDeployment: resumes or rolls back a paused deployment.
     ContinueDeployment {
-        /// Which.
+        /// The deployment.
         deployment: DeploymentId,
-        /// At which pause.
+        /// The id of the pause.
         hook: String,
         /// Whether it is rolled back.
         is_rollback: bool,
     },
     /// From reconciliation: the scheduler's step for a service.
     StepService(Box<ServiceStep>),
-    /// UpdateTaskProtection: tasks of services that are not to be stopped by them, or may be again.
+    /// UpdateTaskProtection: protects tasks from being stopped by their services, or ends the protection.
     ProtectTasks {
-        /// Which.
+        /// The tasks.
         tasks: Vec<TaskId>,
         /// For how long from now; `None` ends the protection.
         for_ms: Option<u64>,
@@ -296,34 +297,34 @@ pub enum Command {
     CreateProvider(NewProvider),
     /// UpdateCapacityProvider.
     UpdateProvider {
-        /// Which.
+        /// The capacity provider.
         name: ProviderName,
-        /// Its document with the update worked in.
+        /// The provider's complete document after the update.
         document: Document,
     },
     /// DeleteCapacityProvider: refused while it is attached to a cluster.
     DeleteProvider {
-        /// Which.
+        /// The capacity provider.
         name: ProviderName,
     },
-    /// PutClusterCapacityProviders: instead of all that there was.
+    /// PutClusterCapacityProviders: replaces the cluster's providers and default strategy.
     PutClusterCapacity {
-        /// Whose.
+        /// The cluster.
         cluster: ClusterName,
-        /// What it runs tasks on from now on.
+        /// The new providers and default strategy.
         capacity: Capacity,
     },
-    /// RunTask by a capacity provider strategy: tasks that have been placed, and others that wait for room. All or none.
+    /// RunTask with a capacity provider strategy: atomically starts the placed tasks and queues the rest.
     QueueTasks {
-        /// The client's token, where it gave one.
+        /// The client's idempotency token, if any.
         token: Option<ClientToken>,
-        /// Those that have been placed.
+        /// The tasks that have been placed.
         tasks: Vec<NewTask>,
-        /// Those that wait.
+        /// The tasks that wait for capacity.
         waiting: Vec<NewWaiting>,
-        /// By which rules they are placed; kept for those who ask why.
+        /// The placement rules, recorded so that the decision can be explained later.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        asked: Option<Box<Asked>>,
+        asked: Option<Box<RequestedRules>>,
     },
     /// From reconciliation: tasks that waited and have been placed.
     PlaceTasks(QueueStep),
@@ -331,23 +332,23 @@ pub enum Command {
     Transact(Box<Transaction>),
     /// An agent's container runtime stopped answering, or answers again.
     SetRuntimeHealth {
-        /// Which agent's instance.
+        /// The reporting agent's instance.
         instance: InstanceId,
-        /// Its session.
+        /// The agent's session.
         session: SessionId,
         /// The runtime's error; `None` if it answers.
         error: Option<String>,
     },
     /// From reconciliation before state version 9: gives up the tasks of an instance whose runtime has been down for too long.
     EvictTasks {
-        /// Which.
+        /// The container instance.
         instance: InstanceId,
         /// When the outage began. If it has ended, nothing is evicted.
         since: Millis,
     },
     /// Records the image digest that a deployment runs for a container. The first one stays.
     PinImage {
-        /// Which.
+        /// The deployment.
         deployment: DeploymentId,
         /// The container's name.
         container: String,
@@ -367,42 +368,43 @@ pub enum Command {
     ReportProxy(Box<ProxyReport>),
     /// Ends the drain of tasks, so that their agents stop them.
     ReleaseTasks {
-        /// Those that are not draining, or that a proxy still uses before their deadline, are skipped.
+        /// The tasks. A task is skipped if it is not draining, or if a proxy still uses it before its deadline.
         tasks: Vec<TaskId>,
     },
-    /// Applies all of these in order, or none if one is rejected. They are not `Atomic` themselves.
+    /// Applies the commands in order, or none if any is rejected. `Atomic` commands are not nested.
     Atomic(Vec<Command>),
-    /// The same for the parts of one request. Its reply is that of the last, and a deployment in it must be of the revision that it registers.
+    /// Applies the parts of one request atomically, and returns the last part's reply. A part that deploys must use the revision
+    /// that the previous part registered.
     Composite(Vec<Command>),
     /// Emits an event about a roll or about managed scaling, and changes nothing.
     EmitFleetEvent(Box<FleetEvent>),
     /// From reconciliation: an instance has not reported for `lost-after`, so services replace its tasks.
     MarkTasksLost {
-        /// Which.
+        /// The container instance.
         instance: InstanceId,
-        /// The session it had when the leader decided; a newer one cancels the loss.
+        /// The instance's session when the leader decided. A newer session cancels the loss.
         session: SessionId,
         /// When its runtime's outage began; `None` if it is the agent that is silent.
         outage_since: Option<Millis>,
     },
     /// Records what an agent finds wrong with its machine.
     SetMachineHealth {
-        /// Which agent's instance.
+        /// The reporting agent's instance.
         instance: InstanceId,
-        /// Its session.
+        /// The agent's session.
         session: SessionId,
         /// A fault that keeps tasks from starting.
         problem: Option<String>,
-        /// What will become one.
+        /// A condition that will become a fault.
         warning: Option<String>,
     },
     /// Records the copies of sticky volumes on an instance.
     ReportVolumes {
-        /// Which agent's instance.
+        /// The reporting agent's instance.
         instance: InstanceId,
-        /// Its session.
+        /// The agent's session.
         session: SessionId,
-        /// What it sees.
+        /// The copies that the agent found.
         report: Box<VolumeReport>,
     },
     /// Releases a sticky volume, or chooses or deletes one of its copies.
@@ -415,7 +417,7 @@ pub enum Command {
     ClaimInstance {
         /// The registration.
         new: Box<NewInstance>,
-        /// What tells the agent from its clones.
+        /// The data that distinguishes the agent from its clones.
         claim: Box<crate::state::Claim>,
     },
     /// An instance's agent has shown that it was alive after these rival claims were made.
@@ -443,7 +445,7 @@ impl Command {
 /// A custom attribute of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceAttribute {
-    /// Whose.
+    /// The container instance.
     pub instance: InstanceId,
     /// Its name.
     pub name: String,
@@ -451,14 +453,14 @@ pub struct InstanceAttribute {
     pub value: String,
 }
 
-/// What applying one entry came to.
+/// The result of applying one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// One for each item, in order.
+    /// One outcome for each item, in order.
     pub outcomes: Vec<Outcome>,
-    /// The changes, in order, each once for an entry.
+    /// The changed resources, sorted and without duplicates.
     pub changes: Vec<Change>,
-    /// The same for each item, for the history.
+    /// Each change with the item that caused it, for the history.
     pub causes: Vec<crate::history::Cause>,
     /// The events, in order.
     pub events: Vec<Event>,
@@ -467,20 +469,20 @@ pub struct Applied {
 /// The result of one command.
 pub type Outcome = Result<Reply, Rejection>;
 
-/// A command that was carried out.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Nothing to add.
+    /// The command has no result value.
     Done,
     /// The cluster exists now.
     Cluster(ClusterName),
-    /// The revision that was made or ended.
+    /// The revision that was registered or deregistered.
     Definition(DefinitionId),
     /// The revisions that are being deleted.
     Definitions(Vec<DefinitionId>),
     /// The tasks that were started now, or earlier under the same token.
     Tasks(Vec<TaskId>),
-    /// The instance, and which life of its registration this is.
+    /// The instance, and the incarnation of its registration.
     Instance {
         /// Its id.
         id: InstanceId,
@@ -493,17 +495,17 @@ pub enum Reply {
     Attributes(Vec<InstanceAttribute>),
     /// Instances that were changed, or already were as asked.
     Instances(Vec<InstanceId>),
-    /// The service as it is wanted now.
+    /// The service that was created, updated or deleted.
     Service(ServiceKey),
     /// The service deployment that is to stop.
     Deployment(DeploymentId),
     /// The capacity provider that was made, changed or deleted.
     Provider(ProviderName),
-    /// The task set as it is wanted now.
+    /// The task set that was created, updated or deleted.
     TaskSet(TaskSetKey),
     /// The account setting that was put, or deleted.
     Setting {
-        /// Whose (ARN); `None` is the account's default.
+        /// The ARN of the principal, or `None` for the account's default.
         principal: Option<String>,
         /// Its name.
         name: String,
@@ -518,7 +520,7 @@ pub enum Reply {
     Transaction(Document),
 }
 
-/// What an entry touched; readers look the rest up in the state.
+/// Identifies a resource that an entry changed. Readers look up its new value in the state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
     /// A cluster.
@@ -527,7 +529,7 @@ pub enum Change {
     Definition(DefinitionId),
     /// A task, and where it is.
     Task {
-        /// Which.
+        /// The task.
         task: TaskId,
         /// Its instance, whose agent may need an update.
         instance: InstanceId,
@@ -540,7 +542,7 @@ pub enum Change {
     Service(ServiceKey),
     /// A capacity provider.
     Provider(ProviderName),
-    /// A task that waits for room, or did.
+    /// A task that is or was waiting for capacity.
     Waiting(TaskId),
 }
 

@@ -12,12 +12,12 @@ use crate::ids::{ClusterName, DeploymentId, ProviderName, ServiceKey};
 use crate::state::{Instance, Rollout, Task, WaitingTask};
 use crate::time::Millis;
 
-/// Something that changed. It shares the objects with the state, as they were just then.
+/// A change made by a log entry. It shares the changed objects with the state as it was at that moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When, by the state's time.
+    /// The state's time when the change was applied.
     pub at: Millis,
-    /// What.
+    /// The resource that changed.
     pub what: What,
 }
 
@@ -26,26 +26,26 @@ pub struct Event {
 pub enum What {
     /// A task: each rise of its version is one event.
     Task {
-        /// As it is now.
+        /// The task after the change.
         task: Arc<Task>,
-        /// Where it is.
+        /// The task's instance.
         instance: Arc<Instance>,
     },
-    /// A task that waits for room, or was stopped while it did: the same.
+    /// A task began to wait for capacity, or was stopped while waiting.
     Waiting(Arc<WaitingTask>),
-    /// A container instance, or what is free on it.
+    /// A container instance or its free resources changed.
     Instance(Arc<Instance>),
-    /// A service said, or its scheduler did, what has a name of its own.
+    /// A service or its scheduler performed a named action.
     Service(ServiceAction),
     /// A deployment of a service began, was completed or failed.
     Deployment {
-        /// Whose.
+        /// The service.
         service: ServiceKey,
-        /// Which.
+        /// The deployment.
         id: DeploymentId,
-        /// How far it is.
+        /// The new rollout state.
         rollout: Rollout,
-        /// The same for people.
+        /// The human-readable reason for the rollout state.
         reason: String,
     },
     /// A step of a roll or of managed scaling.
@@ -59,33 +59,33 @@ pub struct FleetEvent {
     pub cluster: ClusterName,
     /// The capacity provider that scales; `None` for a roll.
     pub provider: Option<ProviderName>,
-    /// The `eventName`. That of a failure ends in `_FAILED`.
+    /// The `eventName`. A failure's name ends in `_FAILED`.
     pub name: String,
-    /// The details, for people.
+    /// Human-readable details.
     pub reason: String,
 }
 
 /// A service's action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceAction {
-    /// Whose.
+    /// The service.
     pub service: ServiceKey,
     /// Its name.
     pub action: Action,
     /// The task set that it is about; `None`: the service as a whole.
     pub set: Option<DeploymentId>,
-    /// For people; empty where the name says all.
+    /// Human-readable details, or an empty string.
     pub reason: String,
 }
 
-/// Names of service actions, those of ECS that happen here.
+/// The ECS service actions that Quorate emits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// All is as it should be.
+    /// The service reached a steady state.
     SteadyState,
-    /// The same of a task set.
+    /// A task set reached a steady state.
     TaskSetSteadyState,
-    /// The scheduler, not an author, set the desired count.
+    /// The scheduler, rather than a user, changed the desired count.
     DesiredCountUpdated,
     /// Tasks do not start, or end before they are healthy.
     TaskStartImpaired,
@@ -93,7 +93,7 @@ pub enum Action {
     TaskPlacementFailure,
     /// Tasks are being moved to where they are better spread.
     RebalancingStarted,
-    /// They are spread as well as they can be.
+    /// Rebalancing has finished: the tasks are spread as evenly as possible.
     RebalancingCompleted,
 }
 
@@ -127,7 +127,7 @@ impl Action {
     }
 }
 
-/// The kinds of events by which a reader may choose.
+/// The kinds of events that a reader can filter by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// ECS Task State Change.
@@ -143,7 +143,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind that a reader calls so.
+    /// Parses a kind's name from a reader's filter.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let all = [
@@ -196,13 +196,12 @@ impl Event {
     }
 }
 
-/// A place in the stream of all events: that of an event, or between two. The log's index comes first, so that a point means the same on
-/// every node.
+/// A cursor in the event stream, at an event or between two events. It is based on the log index, so it means the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Point {
-    /// The entry.
+    /// The log index of the entry.
     pub index: u64,
-    /// Its event, counted from 1; 0 is before the first.
+    /// The number of the event within the entry, counted from 1. 0 is before the first event.
     pub place: u32,
 }
 
@@ -224,14 +223,14 @@ impl fmt::Display for Point {
     }
 }
 
-/// A text that is no point.
+/// A string is not a valid [`Point`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PointError {
-    /// No dot in it.
-    #[error("a point is INDEX.PLACE")]
+    /// The dot is missing.
+    #[error("an event position must have the form INDEX.PLACE, such as 17.3")]
     NoDot,
-    /// Not of numbers.
-    #[error("a point is INDEX.PLACE, two numbers")]
+    /// One of the two parts is not a number.
+    #[error("an event position must be two numbers in the form INDEX.PLACE, such as 17.3")]
     Number(#[from] ParseIntError),
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::apply;
 use crate::command::{
-    Asked, Command, Entry, Item, NewTask, QueueStep, Reservation, ServiceStep, TaskDemand,
+    Command, Entry, Item, NewTask, QueueStep, RequestedRules, Reservation, ServiceStep, TaskDemand,
     TaskObserved,
 };
 use crate::documents::Overrides;
@@ -22,7 +22,7 @@ use crate::state::{Membership, State, Task, TaskStatus, WaitingTask};
 pub struct Explained {
     /// A row for each instance, and where placement puts the task.
     pub why: Why,
-    /// The rules it was held to, those of the definition included.
+    /// The placement rules, including the task definition's rules.
     pub rules: Rules,
     /// The task's definition.
     pub definition: DefinitionId,
@@ -37,9 +37,9 @@ pub enum Chooser {
     Placement,
     /// The caller (StartTask).
     Caller,
-    /// It is not: a DAEMON has one task on each eligible instance.
+    /// There is no choice, because a DAEMON service has one task on each eligible instance.
     Daemon,
-    /// It is not known any more; the rules are those of the definition alone.
+    /// The original decision is no longer known. Only the task definition's rules are shown.
     Unknown,
 }
 
@@ -63,8 +63,8 @@ fn started_by_part(command: &Command) -> impl Iterator<Item = &NewTask> {
         .chain(of_service.iter().map(|start| &start.task))
 }
 
-/// Why the entry at `index` started a task where it did. `before` is the state that the entry found; the commands in front of the one that
-/// started the task are carried out on a copy of it. `None` if the entry did not start it.
+/// Explains where the entry at `index` placed a task. `before` is the state before that entry. The entry's earlier commands are
+/// replayed on a copy of it. Returns `None` if the entry did not start the task.
 #[must_use]
 pub fn decided(before: &State, index: u64, entry: &Entry, task: &TaskId) -> Option<Explained> {
     let starts = |item: &Item| started(&item.command).any(|new| new.id == *task);
@@ -90,12 +90,12 @@ pub fn decided(before: &State, index: u64, entry: &Entry, task: &TaskId) -> Opti
 fn of_call(
     mut state: State,
     tasks: &[NewTask],
-    asked: Option<&Asked>,
+    asked: Option<&RequestedRules>,
     task: &TaskId,
 ) -> Option<Explained> {
     let place = tasks.iter().position(|new| new.id == *task)?;
     let (earlier, new) = (&tasks[..place], &tasks[place]);
-    // StartTask looks at each of its instances alone.
+    // StartTask evaluates each named instance independently.
     let is_named = asked.is_some_and(|asked| asked.is_named);
     let seen = earlier
         .iter()
@@ -110,17 +110,17 @@ fn of_call(
         apply_locally(&mut state, start)?;
     }
     let of_plan = earlier.iter().filter(|one| one.provider == new.provider);
-    alone(&state, &Lone::new(new), asked, &drawn(of_plan))
+    of_standalone(&state, &StandaloneTask::new(new), asked, &drawn(of_plan))
 }
 
-/// For a task that had waited. Tasks with the same demand that were placed right before it belong to its plan.
+/// Explains a task that was placed from the queue. Tasks with the same demand that were placed right before it belong to the same plan.
 fn of_queue(mut state: State, step: &QueueStep, task: &TaskId) -> Option<Explained> {
     let place = step.tasks.iter().position(|new| new.id == *task)?;
     let (earlier, new) = (&step.tasks[..place], &step.tasks[place]);
-    let wish = |new: &NewTask| Some(&state.waiting_task(&new.id)?.new.wish);
-    let own = wish(new)?.clone();
+    let demand = |new: &NewTask| Some(&state.waiting_task(&new.id)?.new.wish);
+    let own = demand(new)?.clone();
     let of_plan = earlier.iter().rev();
-    let of_plan = drawn(of_plan.take_while(|one| wish(one) == Some(&own)));
+    let of_plan = drawn(of_plan.take_while(|one| demand(one) == Some(&own)));
     if !earlier.is_empty() {
         let half = QueueStep {
             tasks: earlier.to_vec(),
@@ -129,13 +129,13 @@ fn of_queue(mut state: State, step: &QueueStep, task: &TaskId) -> Option<Explain
         apply_locally(&mut state, Command::PlaceTasks(half))?;
     }
     let asked = asked_by(&own, step.seen_steps);
-    alone(&state, &Lone::new(new), Some(&asked), &of_plan)
+    of_standalone(&state, &StandaloneTask::new(new), Some(&asked), &of_plan)
 }
 
-fn asked_by(wish: &TaskDemand, seed: u64) -> Asked {
-    Asked {
-        constraints: wish.constraints.clone(),
-        strategies: wish.strategies.clone(),
+fn asked_by(demand: &TaskDemand, seed: u64) -> RequestedRules {
+    RequestedRules {
+        constraints: demand.constraints.clone(),
+        strategies: demand.strategies.clone(),
         seed,
         is_named: false,
     }
@@ -145,10 +145,15 @@ fn asked_by(wish: &TaskDemand, seed: u64) -> Asked {
 #[must_use]
 pub fn waiting(state: &State, task: &WaitingTask) -> Option<Explained> {
     if let Some(member) = task.new.service_key().zip(task.new.service.as_ref()) {
-        return like(state, member, Some(&task.new.wish.provider));
+        return of_member(state, member, Some(&task.new.wish.provider));
     }
     let asked = asked_by(&task.new.wish, 0);
-    alone(state, &Lone::waiting(task), Some(&asked), &BTreeMap::new())
+    of_standalone(
+        state,
+        &StandaloneTask::waiting(task),
+        Some(&asked),
+        &BTreeMap::new(),
+    )
 }
 
 fn of_step(mut state: State, step: &ServiceStep, task: &TaskId) -> Option<Explained> {
@@ -185,13 +190,13 @@ fn drawn<'a>(tasks: impl Iterator<Item = &'a NewTask>) -> BTreeMap<InstanceId, u
     drawn
 }
 
-/// Where the next task of a service would go; `None` if it has no deployment to start tasks of.
+/// Explains where a service's next task would go. Returns `None` if no deployment can start tasks.
 #[must_use]
 pub fn next(state: &State, service: &ServiceKey) -> Option<Explained> {
     why_next(state, service, None, &Earlier::default())
 }
 
-/// Where a task would go if it had to be placed now: what it holds is free, and what its call asked for is forgotten.
+/// Explains where a task would go if it were placed now. Its own resources count as free, and the rules of its original call are unknown.
 #[must_use]
 pub fn again(state: &State, task: &Task) -> Option<Explained> {
     let mut state = state.clone();
@@ -200,12 +205,12 @@ pub fn again(state: &State, task: &Task) -> Option<Explained> {
         apply_locally(&mut state, end)?;
     }
     let member = task.service_key().zip(task.service.as_ref());
-    let of_service = member.and_then(|member| like(&state, member, task.provider.as_ref()));
-    of_service.or_else(|| alone(&state, &Lone::of(task), None, &BTreeMap::new()))
+    let of_service = member.and_then(|member| of_member(&state, member, task.provider.as_ref()));
+    of_service.or_else(|| of_standalone(&state, &StandaloneTask::of(task), None, &BTreeMap::new()))
 }
 
-/// Where a task of a service would go now, with the deployment and the provider that one of it has.
-fn like(
+/// Explains where a service would now place a task of the given deployment and provider.
+fn of_member(
     state: &State,
     (key, member): (ServiceKey, &Membership),
     provider: Option<&ProviderName>,
@@ -226,8 +231,8 @@ fn ended(state: &State, task: &Task) -> Option<Command> {
     })
 }
 
-/// A task that no service placed.
-struct Lone<'a> {
+/// The placement inputs of a standalone task.
+struct StandaloneTask<'a> {
     cluster: &'a ClusterName,
     definition: &'a DefinitionId,
     reserved: &'a Reservation,
@@ -237,17 +242,17 @@ struct Lone<'a> {
     network: NetworkRequest,
 }
 
-impl<'a> Lone<'a> {
+impl<'a> StandaloneTask<'a> {
     fn waiting(task: &'a WaitingTask) -> Self {
-        let (new, wish) = (&task.new, &task.new.wish);
+        let (new, demand) = (&task.new, &task.new.wish);
         Self {
             cluster: &new.cluster,
-            definition: &wish.definition,
+            definition: &demand.definition,
             reserved: &new.reserved,
-            group: &wish.group,
-            launch_type: wish.provider.launch_type(),
-            provider: Some(&wish.provider),
-            network: wish.network.clone(),
+            group: &demand.group,
+            launch_type: demand.provider.launch_type(),
+            provider: Some(&demand.provider),
+            network: demand.network.clone(),
         }
     }
 
@@ -284,15 +289,15 @@ impl<'a> Lone<'a> {
     }
 }
 
-fn alone(
+fn of_standalone(
     state: &State,
-    task: &Lone<'_>,
-    asked: Option<&Asked>,
+    task: &StandaloneTask<'_>,
+    asked: Option<&RequestedRules>,
     drawn: &BTreeMap<InstanceId, u32>,
 ) -> Option<Explained> {
     let definition = state.definition(task.definition)?;
     let spec = &definition.spec;
-    // Overrides change amounts only, and these stand in what the task reserved.
+    // Overrides change only resource amounts, which the task's reservation records.
     let need = Need {
         cpu_units: task.reserved.cpu_units,
         memory_mib: task.reserved.memory_mib,
@@ -336,12 +341,12 @@ fn alone(
     })
 }
 
-/// Carries a command out on a copy; `None` if it is refused there.
+/// Applies a command to a copy of the state. Returns `None` if it is rejected.
 fn apply_locally(state: &mut State, command: Command) -> Option<()> {
     let entry = Entry {
         at: state.now(),
         items: vec![Item {
-            // Of a copy: no other command can have come under it.
+            // The state is a private copy, so no other command has used this request id.
             request: RequestId::from_u128(u128::MAX),
             command,
             by: None,

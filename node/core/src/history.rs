@@ -15,18 +15,18 @@ use parking_lot::Mutex;
 use crate::apply::earlier_reply;
 use crate::{Change, Entry, Millis, State, apply};
 
-/// Stretches of history, each with the state that it begins with. More would make looking back quicker, and each state of the past keeps what has
-/// been replaced since.
-const STRETCHES: usize = 4;
-/// What an entry takes besides its bytes.
-const ENTRY_OVERHEAD_BYTES: usize = size_of::<Passed>();
+/// The number of segments in the history, each with its own base state. More segments would shorten replays, but each base state
+/// retains the data that has been replaced since.
+const SEGMENTS: usize = 4;
+/// The memory that an entry uses in addition to its encoded bytes.
+const ENTRY_OVERHEAD_BYTES: usize = size_of::<AppliedEntry>();
 
-/// How far back history reaches: whichever ends first.
+/// The retention limits of the history. The limit that is reached first applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryLimits {
-    /// In time.
+    /// The maximum age.
     pub span: Duration,
-    /// In bytes of entries.
+    /// The maximum total size of the entries.
     pub bytes: usize,
 }
 
@@ -39,18 +39,18 @@ impl Default for HistoryLimits {
     }
 }
 
-/// A moment in the life of the state.
+/// A point in the state's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
-    /// Behind the entry with this index, and all before it.
+    /// After the entry with this index was applied.
     Index(u64),
-    /// Behind the last entry of this time, by the cluster's clock.
+    /// After the last entry at or before this time, by the cluster's clock.
     Time(Millis),
 }
 
 impl At {
-    /// Whether the moment is not before a state, or an entry, that has this index and time.
-    fn is_behind(self, index: u64, now: Millis) -> bool {
+    /// Whether this point is at or after a state or entry with the given index and time.
+    fn is_at_or_after(self, index: u64, now: Millis) -> bool {
         match self {
             Self::Index(at) => index <= at,
             Self::Time(at) => now <= at,
@@ -58,34 +58,34 @@ impl At {
     }
 }
 
-/// A moment that is not kept any more, or never was.
+/// The requested point is outside the retained history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gone {
     /// Where history begins, if there is any.
     pub first: Option<(u64, Millis)>,
 }
 
-/// What passed between two moments.
-pub struct Passage {
-    /// The state at the first.
+/// The history between two points.
+pub struct HistoryRange {
+    /// The state at the start point.
     pub before: State,
-    /// The entries from then until the second, with their indexes, and without requests that an earlier entry executed.
+    /// The entries up to the end point, with their indexes. Retries of requests that an earlier entry executed are omitted.
     pub entries: Vec<(u64, Entry)>,
 }
 
-/// The newest history. Clones are the same.
+/// A node's recent history. Clones share the same data.
 #[derive(Clone)]
 pub struct History {
     limits: HistoryLimits,
-    ring: Arc<Mutex<VecDeque<Stretch>>>,
-    /// The state that was rebuilt last. A page of the past makes several calls for one moment, and each would replay the same entries.
+    ring: Arc<Mutex<VecDeque<Segment>>>,
+    /// A cache of the last rebuilt state. A page that shows the past makes several calls for one point, and each would replay the same entries.
     rebuilt: Arc<Mutex<Option<State>>>,
 }
 
-/// Entries in a row, and the state that the first of them found.
-struct Stretch {
+/// Consecutive entries, and the state before the first entry.
+struct Segment {
     before: State,
-    passed: Vec<Passed>,
+    passed: Vec<AppliedEntry>,
     bytes: usize,
 }
 
@@ -94,7 +94,7 @@ struct Stretch {
 pub struct Cause {
     /// The object.
     pub change: Change,
-    /// The item's place in [`Passed::read`].
+    /// The item's position in the entry that [`AppliedEntry::read`] returns.
     pub item: usize,
     /// Whether the item is an API call.
     pub is_call: bool,
@@ -102,21 +102,21 @@ pub struct Cause {
 
 /// An applied entry.
 #[derive(Clone)]
-pub struct Passed {
-    /// In the log.
+pub struct AppliedEntry {
+    /// The log index.
     pub index: u64,
-    /// What it changed, so that this needs no replay.
+    /// The entry's changes, stored so that listing them needs no replay.
     pub causes: Arc<[Cause]>,
-    /// The time of the state behind it.
+    /// The state's time after the entry.
     now: Millis,
-    /// Encoded: decoded, it is several times as large, and it is seldom asked for.
+    /// The encoded entry. A decoded entry is several times as large, and is rarely needed.
     entry: Bytes,
-    /// The places of items that an earlier entry executed, in ascending order.
+    /// The positions of items that an earlier entry executed, in ascending order.
     repeats: Box<[usize]>,
 }
 
-impl Passed {
-    /// Decodes it, with its repeated requests, which a past state would execute again.
+impl AppliedEntry {
+    /// Decodes the entry, including retried requests. Applying the result to a past state would execute those requests again.
     #[must_use]
     pub fn read(&self) -> Entry {
         Entry::decode(&self.entry).expect("it was decoded before it was applied")
@@ -132,7 +132,7 @@ impl Passed {
 }
 
 impl History {
-    /// With nothing in it.
+    /// Creates an empty history.
     pub fn new(limits: HistoryLimits) -> Self {
         Self {
             limits,
@@ -144,11 +144,11 @@ impl History {
     /// Keeps an entry that is about to be applied to the state `before` it.
     pub fn keep(&self, before: &State, index: u64, entry: &Entry, encoded: &[u8]) {
         let is_repeat = |place: &usize| earlier_reply(before, &entry.items[*place]).is_some();
-        let passed = Passed {
+        let passed = AppliedEntry {
             index,
             causes: Arc::default(),
             now: before.now().max(entry.at),
-            // It may be a small part of a large message, which would stay with it.
+            // Copy the bytes, because a slice could keep a much larger message alive.
             entry: Bytes::copy_from_slice(encoded),
             repeats: (0..entry.items.len()).filter(is_repeat).collect(),
         };
@@ -163,7 +163,7 @@ impl History {
             {
                 gone.push(oldest);
             }
-            ring.push_back(Stretch {
+            ring.push_back(Segment {
                 before: before.without_replies(),
                 passed: Vec::new(),
                 bytes: 0,
@@ -182,24 +182,24 @@ impl History {
 
     /// Adds what the newest entry has changed.
     pub fn keep_causes(&self, causes: Vec<Cause>) {
-        if let Some(stretch) = self.ring.lock().back_mut()
-            && let Some(last) = stretch.passed.last_mut()
+        if let Some(segment) = self.ring.lock().back_mut()
+            && let Some(last) = segment.passed.last_mut()
         {
-            stretch.bytes += size_of_val(&*causes);
+            segment.bytes += size_of_val(&*causes);
             last.causes = causes.into();
         }
     }
 
-    fn is_full(&self, last: &Stretch, now: Millis) -> bool {
-        last.bytes >= self.limits.bytes / STRETCHES
-            || now.since_ms(last.before.now()) >= self.span_ms() / STRETCHES as u64
+    fn is_full(&self, last: &Segment, now: Millis) -> bool {
+        last.bytes >= self.limits.bytes / SEGMENTS
+            || now.since_ms(last.before.now()) >= self.span_ms() / SEGMENTS as u64
     }
 
-    /// Whether the oldest stretch has to make room for another.
-    fn is_too_long(&self, ring: &VecDeque<Stretch>, now: Millis) -> bool {
+    /// Whether the oldest segment must be dropped before another segment is added.
+    fn is_too_long(&self, ring: &VecDeque<Segment>, now: Millis) -> bool {
         let bytes: usize = ring.iter().map(|one| one.bytes).sum();
-        let is_outlived = |next: &Stretch| now.since_ms(next.before.now()) >= self.span_ms();
-        bytes > self.limits.bytes - self.limits.bytes / STRETCHES
+        let is_outlived = |next: &Segment| now.since_ms(next.before.now()) >= self.span_ms();
+        bytes > self.limits.bytes - self.limits.bytes / SEGMENTS
             || ring.get(1).is_some_and(is_outlived)
     }
 
@@ -207,7 +207,7 @@ impl History {
         u64::try_from(self.limits.span.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// The state came whole: how it came to be is not known here.
+    /// Discards the history. Call this after installing a snapshot, because the entries that led to it are unknown.
     pub fn clear(&self) {
         let gone = std::mem::take(&mut *self.ring.lock());
         drop(gone);
@@ -227,23 +227,23 @@ impl History {
             .map(|one| (one.before.applied_index(), one.before.now()))
     }
 
-    /// The state at a moment, except for its remembered replies. Costs applying what passed since the stretch began.
+    /// Rebuilds the state at a point, without its deduplication replies. This replays the entries since the segment's start.
     pub fn state(&self, at: At) -> Result<State, Gone> {
         Ok(self.between(at, at)?.before)
     }
 
-    /// The entry with this index, and the state that it found.
+    /// The entry with this index, and the state before it.
     pub fn entry(&self, index: u64) -> Option<(State, Entry)> {
         let before = At::Index(index.checked_sub(1)?);
-        let Passage { before, entries } = self.between(before, At::Index(index)).ok()?;
+        let HistoryRange { before, entries } = self.between(before, At::Index(index)).ok()?;
         let (found, entry) = entries.into_iter().next()?;
         (found == index).then_some((before, entry))
     }
 
-    /// What passed between two moments.
-    pub fn between(&self, from: At, to: At) -> Result<Passage, Gone> {
+    /// The state at `from`, and the decoded entries up to `to`.
+    pub fn between(&self, from: At, to: At) -> Result<HistoryRange, Gone> {
         let (before, passed) = self.encoded_between(from, to)?;
-        Ok(Passage {
+        Ok(HistoryRange {
             before,
             entries: passed
                 .iter()
@@ -253,9 +253,9 @@ impl History {
     }
 
     /// The state at `from`, and the entries until `to` as the log has them.
-    pub fn encoded_between(&self, from: At, to: At) -> Result<(State, Vec<Passed>), Gone> {
+    pub fn encoded_between(&self, from: At, to: At) -> Result<(State, Vec<AppliedEntry>), Gone> {
         let (mut before, mut passed) = self.entries_since_base(from, to)?;
-        let since = passed.partition_point(|one| from.is_behind(one.index, one.now));
+        let since = passed.partition_point(|one| from.is_at_or_after(one.index, one.now));
         let (rebuilt, mut applied) = (self.rebuilt.lock().clone(), 0);
         if let Some(rebuilt) = rebuilt
             && let Ok(last) =
@@ -273,11 +273,12 @@ impl History {
         Ok((before, passed.split_off(since)))
     }
 
-    /// The last state that was kept by `from`, and all that passed from there until `to`.
-    fn entries_since_base(&self, from: At, to: At) -> Result<(State, Vec<Passed>), Gone> {
+    /// The latest base state at or before `from`, and all entries from there to `to`.
+    fn entries_since_base(&self, from: At, to: At) -> Result<(State, Vec<AppliedEntry>), Gone> {
         let ring = self.ring.lock();
-        let begun = ring
-            .partition_point(|one| from.is_behind(one.before.applied_index(), one.before.now()));
+        let begun = ring.partition_point(|one| {
+            from.is_at_or_after(one.before.applied_index(), one.before.now())
+        });
         let Some(first) = begun.checked_sub(1) else {
             let first = ring.front().map(|one| &one.before);
             return Err(Gone {
@@ -285,10 +286,13 @@ impl History {
             });
         };
         let passed = ring.range(first..).flat_map(|one| &one.passed);
-        let passed = passed.take_while(|one| to.is_behind(one.index, one.now));
+        let passed = passed.take_while(|one| to.is_at_or_after(one.index, one.now));
         Ok((ring[first].before.clone(), passed.cloned().collect()))
     }
 }
+
+#[doc(hidden)]
+pub use crate::released::history::*;
 
 #[cfg(test)]
 mod tests {
@@ -300,7 +304,7 @@ mod tests {
     use super::*;
 
     /// Applies entries at indexes 2, 4, 6 ..., each a second after the one before, and each making a cluster; gives every state.
-    fn lived(history: &History, count: u64) -> Vec<State> {
+    fn apply_entries(history: &History, count: u64) -> Vec<State> {
         let mut state = State::default();
         let mut states = vec![state.clone()];
         for number in 1..=count {
@@ -327,12 +331,12 @@ mod tests {
 
     #[test]
     fn every_moment_is_as_it_was() {
-        // A stretch has a few entries, and nothing is forgotten.
+        // Each segment has a few entries, and nothing expires.
         let history = History::new(HistoryLimits {
             span: Duration::from_secs(40),
             bytes: 1 << 20,
         });
-        let states = lived(&history, 30);
+        let states = apply_entries(&history, 30);
         assert!(history.ring.lock().len() > 2);
         for (number, state) in states.iter().enumerate().skip(1) {
             let number = number as u64;
@@ -383,7 +387,7 @@ mod tests {
         };
         let (mut state, mut states) = (State::default(), Vec::new());
         for index in 1..=70 {
-            // Requests are repeated within a stretch, across stretches, and after their replies have expired.
+            // Requests are repeated within a segment, across segments, and after their replies have expired.
             let requests = [index - 1, index, index / 2, index, 0];
             let entry = Entry {
                 at: Millis(index * 10_000),
@@ -400,7 +404,7 @@ mod tests {
                 .iter()
                 .map(|it| it.before.requests.len()),
         );
-        assert_eq!(replies, [0; STRETCHES]);
+        assert_eq!(replies, [0; SEGMENTS]);
         for (index, state) in states.iter().chain(states.iter().rev()) {
             let (mut rebuilt, entry) = history.entry(*index).unwrap();
             apply(&mut rebuilt, *index, &entry);
@@ -415,7 +419,7 @@ mod tests {
             (Duration::from_hours(1), 8 << 10),
         ] {
             let history = History::new(HistoryLimits { span, bytes });
-            let states = lived(&history, 500);
+            let states = apply_entries(&history, 500);
             let Err(Gone {
                 first: Some((index, now)),
             }) = history.state(At::Index(2))
@@ -427,7 +431,7 @@ mod tests {
                 history.state(At::Index(index)).unwrap(),
                 states[index as usize / 2]
             );
-            assert!(history.ring.lock().len() <= STRETCHES + 2);
+            assert!(history.ring.lock().len() <= SEGMENTS + 2);
             history.clear();
             assert_eq!(
                 history.state(At::Index(1000)).unwrap_err(),

@@ -1,4 +1,4 @@
-//! The images that tasks and services use. The state machine decides by this, so a change needs a new state version.
+//! Finds the images that tasks and services use. `apply` depends on this logic, so changing it requires a new state version.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use crate::state::{RolloutStatus, Service, ServiceStatus, State, TaskDefinition}
 /// Images that were found unused in an earlier state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnusedImages {
-    /// Each is a repository, and a tag or a digest.
+    /// Pairs of a repository and a tag or digest.
     images: BTreeSet<(String, String)>,
     /// See [`revision_counts`].
     revisions: (u64, u64),
 }
 
 impl UnusedImages {
-    /// Each is a repository, and a tag or a digest.
+    /// Records that `images` are unused in `state`. Each image is a repository with a tag or digest.
     #[must_use]
     pub fn new(state: &State, images: BTreeSet<(String, String)>) -> Self {
         Self {
@@ -44,7 +44,8 @@ impl UnusedImages {
     }
 }
 
-/// The revisions ever registered, and the active ones. While both stay, a schedule that names only a family means the same revision.
+/// Counts all revisions ever registered, and the active revisions. While both counts are unchanged, a schedule that names only a
+/// family resolves to the same revision.
 fn revision_counts(state: &State) -> (u64, u64) {
     state
         .families
@@ -54,7 +55,7 @@ fn revision_counts(state: &State) -> (u64, u64) {
         })
 }
 
-/// Whether Docker takes it for a registry, as the first part of an image's name.
+/// Whether Docker would treat this first component of an image name as a registry host.
 #[must_use]
 pub fn is_host(host: &str) -> bool {
     host.len() <= 255
@@ -124,7 +125,7 @@ fn of_service(visit: Visit<'_>, state: &State, service: &Service) {
         .deployments_of(&service.key)
         .filter(|it| it.status == RolloutStatus::Successful && !current.contains(&it.id))
         .collect();
-    // A forced deployment of the same revision does not replace the last other one.
+    // Also keep the latest deployment of a different definition, which a forced redeployment must not displace.
     let is_other = |id| {
         state.revision(id).map(|it| &it.spec.definition)
             != service.primary().map(|it| &it.definition)

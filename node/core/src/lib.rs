@@ -1,7 +1,28 @@
-//! The decisions of Quorate, as plain functions over values: no clock, no entropy, no I/O, no await, no hash order.
+//! Quorate's decision logic: the replicated state machine, task placement and the service scheduler.
 //!
-//! [`apply`] is the replicated state machine, [`place`] the placement engine, and [`reconcile`] returns the commands that the leader should propose.
-//! The shell (`quorate-server`) supplies time, ids and events, and carries decisions out.
+//! The crate is deterministic. It uses no clock, randomness, I/O, async code or hash ordering. The shell (`quorate-server`)
+//! supplies time, ids and events, and executes the decisions.
+//!
+//! # Where to start reading
+//!
+//! 1. [`State`] holds all replicated data, and [`Command`] lists the ways to change it.
+//! 2. [`apply`] validates and applies a Raft log entry on every replica.
+//! 3. [`reconcile()`] compares desired and actual state, and returns the commands that the leader should propose.
+//! 4. [`place`] chooses instances for tasks.
+//!
+//! The golden scripts in `scripts/` show the behaviour by example.
+//!
+//! # Terms
+//!
+//! - A *node* is a member of the Raft group. An *instance* is an ECS container instance, on which an *agent* runs tasks.
+//! - A *document* is a user's JSON, stored verbatim. A *spec* holds the fields of a document that Quorate uses.
+//! - A *step* is the scheduler's decision about one service or queue, applied atomically.
+//! - A service is *due* when reconciliation must examine it again.
+//! - A *live* task is not STOPPED. A *waiting* task has no instance yet. A *lost* task is on an instance that has stopped
+//!   reporting. To *give up* a task is to mark it STOPPED without its agent's confirmation.
+//! - A *sticky volume* is stored on one instance, its *holder*, and ties its tasks to that instance.
+//! - The *generic table* ([`table`]) stores the resources of AWS services other than ECS.
+//! - The *state version* ([`StateVersion`]) determines which commands a cluster may use during a rolling upgrade.
 
 pub mod agreement;
 pub mod balancing;
@@ -47,7 +68,7 @@ pub use state::State;
 pub use time::Millis;
 pub use version::StateVersion;
 
-// Names of the first release.
+// Aliases for the names that the first release used.
 
 #[doc(hidden)]
 pub use crate::released::root::*;

@@ -1,8 +1,9 @@
 //! Decides which nodes vote. Operators add and remove nodes (`command::NodeChange`); these functions derive Raft's membership from that, one step at
 //! a time, so that a new leader finishes a change that is half done.
 //!
-//! Voters are kept odd in number: a fourth one adds no failure that can be survived, only one more node that can fail. So a new node learns
-//! until it has caught up, and then votes if it replaces another, makes the number odd, or is promoted anyway.
+//! The number of voters is kept odd: a fourth voter tolerates no additional failure, and is one more node that can fail. A new
+//! node is therefore a learner until it has caught up. It becomes a voter if it replaces another node, makes the number odd, or
+//! is promoted explicitly.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,7 +14,7 @@ use crate::state::{NodeRecord, State};
 /// The members as the leader sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
-    /// Of which cluster.
+    /// The id of the Raft cluster.
     pub cluster_id: String,
     /// The leader.
     pub leader: NodeId,
@@ -21,28 +22,28 @@ pub struct Members {
     pub voters: BTreeSet<NodeId>,
     /// The learners.
     pub learners: BTreeSet<NodeId>,
-    /// Those of both that answer; the leader does.
+    /// The voters and learners that respond, including the leader.
     pub reachable: BTreeSet<NodeId>,
-    /// Those of both whose log is close behind the leader's.
+    /// The voters and learners whose logs are nearly up to date.
     pub caught_up: BTreeSet<NodeId>,
 }
 
 /// The leader's next step towards the membership that the records describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Another node has to lead first: a leader does not remove itself.
+    /// Transfer leadership first, because a leader does not remove itself.
     HandOver,
-    /// These vote; who did and does not any more is no member either.
+    /// Make exactly these nodes the voters. Former voters leave the membership entirely.
     Vote(BTreeSet<NodeId>),
-    /// These learners are no members any more.
+    /// Remove these learners.
     Drop(BTreeSet<NodeId>),
-    /// This node was replaced: its record says so from now on.
+    /// Record that this node, which was replaced, is removed.
     Retire(NodeId),
-    /// This node has come, and learns from now on.
+    /// Add this newly joined node as a learner.
     Learn(NodeId),
 }
 
-/// The next step, or none where all is as it should be.
+/// The next step, or `None` if the membership already matches the records.
 #[must_use]
 pub fn next(state: &State, members: &Members) -> Option<Step> {
     let mut wanted = voters(state, members);
@@ -93,7 +94,7 @@ fn voters(state: &State, members: &Members) -> BTreeSet<NodeId> {
     };
     let voting = members.voters.iter().copied();
     let mut wanted: BTreeSet<NodeId> = voting.filter(|node| !is_removed(state, *node)).collect();
-    // A node votes beside the one that it replaces only until that one has left.
+    // Once a replacement is a voter, the node that it replaces must leave.
     for old in there(&members.voters).into_iter().filter_map(replaced_by) {
         wanted.remove(&old);
     }
@@ -109,7 +110,7 @@ fn voters(state: &State, members: &Members) -> BTreeSet<NodeId> {
         }
     }
     let mut others = others.into_iter();
-    // One makes an even number odd; an odd one takes two.
+    // Add one learner to make an even count odd. After that, add learners in pairs.
     if wanted.len().is_multiple_of(2) {
         wanted.extend(others.next());
     }
@@ -135,11 +136,11 @@ fn replaced_by(record: &NodeRecord) -> Option<NodeId> {
 /// A requested change of membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipRequest {
-    /// A learner is to vote.
+    /// Make a learner a voter.
     Promote(NodeId),
-    /// A member is to leave.
+    /// Remove a member.
     Remove(NodeId),
-    /// A voter is to lead.
+    /// Transfer leadership to a voter.
     Lead(NodeId),
 }
 
@@ -153,26 +154,26 @@ pub enum Objection {
     #[error("node {0} does not vote yet, so it cannot lead; `quorate node ls` lists the voters")]
     NoVoter(NodeId),
     /// At least one node must remain.
-    #[error("node {0} is the only one that votes; let another one join first: quorate node join")]
+    #[error("node {0} is the only voter; add another node first with `quorate node join`")]
     Last(NodeId),
-    /// It is far behind, or does not answer.
+    /// The node's log is far behind, or the node does not respond.
     #[error("node {0} has not caught up yet; quorate node ls shows how far behind it is")]
     Behind(NodeId),
-    /// Fewer than a majority of those that would vote answer.
+    /// The change would leave no reachable quorum.
     #[error(
-        "afterwards {} would vote, and only {} of them answer: nothing could be decided any more. Bring the others back, or remove those first that \
-         do not answer",
+        "after this change {} would vote, and only {} of them answer, so the cluster would lose quorum. Bring the unreachable \
+        nodes back, or remove them first",
         listed(.voters), .answering
     )]
     QuorumLost {
-        /// The number of voters afterwards.
+        /// The voters after the change.
         voters: BTreeSet<NodeId>,
         /// How many of them answer.
         answering: usize,
     },
     /// An even number of voters.
     #[error(
-        "afterwards {voters} nodes would vote, which survive no more failures than {} do. Let another node join first (quorate node join), or replace one (quorate node replace), or pass --force",
+        "after this change {voters} nodes would vote, and they tolerate no more failures than {} would. Add a node first (quorate node join), replace a node (quorate node replace), or pass --force",
         .voters - 1
     )]
     Even {
@@ -185,23 +186,23 @@ fn listed(nodes: &BTreeSet<NodeId>) -> String {
     let mut text = String::new();
     for (place, node) in nodes.iter().enumerate() {
         let comma = if place == 0 { "node " } else { ", " };
-        write!(text, "{comma}{node}").expect("text takes text");
+        write!(text, "{comma}{node}").expect("writing to a String cannot fail");
     }
     text
 }
 
-/// Whether a change may be made. `is_forced`: also where it leaves an even number of voters, or too few that answer.
+/// Validates a membership change. `is_forced` allows it to leave an even number of voters, or no reachable quorum.
 ///
 /// # Errors
 /// [`Objection`] says why not, and what to do.
 pub fn check(
     state: &State,
     members: &Members,
-    wish: MembershipRequest,
+    request: MembershipRequest,
     is_forced: bool,
 ) -> Result<(), Objection> {
     let mut after = members.clone();
-    match wish {
+    match request {
         MembershipRequest::Promote(node)
         | MembershipRequest::Remove(node)
         | MembershipRequest::Lead(node)
@@ -264,7 +265,7 @@ mod tests {
         nodes.iter().copied().map(NodeId).collect()
     }
 
-    /// All answer and are caught up.
+    /// Builds a membership in which all nodes are reachable and caught up.
     fn members(voters: &[u64], learners: &[u64]) -> Members {
         let all = set(&[voters, learners].concat());
         Members {
@@ -420,7 +421,8 @@ mod tests {
     #[test]
     fn a_change_that_would_harm_is_refused_with_a_way_on() {
         let state = state([]);
-        let ask = |members: &Members, wish, is_forced| check(&state, members, wish, is_forced);
+        let ask =
+            |members: &Members, request, is_forced| check(&state, members, request, is_forced);
         let three = members(&[1, 2, 3], &[]);
         let (remove, promote) = (
             |node| MembershipRequest::Remove(NodeId(node)),

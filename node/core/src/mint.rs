@@ -1,4 +1,4 @@
-//! Ids from a seed. The shell draws the seed; after it, everything that is minted can be repeated.
+//! Generates ids deterministically from a seed. The shell chooses the seed, so every id is reproducible.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use crate::ids::{ContainerId, InstanceId, RequestId, TaskId};
 
-/// A source of ids: equal seeds mint equal ids in equal order.
+/// A source of ids. Equal seeds produce the same sequence.
 #[derive(Clone, Debug)]
 pub struct IdGenerator {
     from: Source,
@@ -23,7 +23,7 @@ enum Source {
 }
 
 impl IdGenerator {
-    /// A mint that starts at `seed`.
+    /// Creates a generator from `seed`.
     #[must_use]
     pub const fn new(seed: [u8; 32]) -> Self {
         Self {
@@ -33,7 +33,8 @@ impl IdGenerator {
         }
     }
 
-    /// A mint of ids that people can read, behind `count`: a kind's letter and a number. For scripts; its ids can be guessed.
+    /// Creates a generator of readable ids for test scripts: a letter for the kind, and a number that starts after `count`. These
+    /// ids are guessable.
     #[must_use]
     pub const fn counting(count: u64) -> Self {
         Self {
@@ -60,8 +61,8 @@ impl IdGenerator {
         u128::from_be_bytes(bytes[..16].try_into().expect("SHA-256 has 32 bytes"))
     }
 
-    /// A new task id. Its first eight digits follow on those of the one before: so tasks that begin together lie together in the tables of the state,
-    /// which copy one path for all of them, and not one for each.
+    /// Generates a task id. The first eight hex digits are sequential, so tasks that start together are adjacent in the state's
+    /// persistent maps. Inserting them then copies one tree path instead of one path per task.
     pub fn task(&mut self) -> TaskId {
         const REST: u32 = 96;
         let id = self.next(b't');

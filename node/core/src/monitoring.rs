@@ -15,24 +15,24 @@ pub const ALARM: &str = Alarm::KIND;
 /// The attribute of an agent that collects logs.
 pub const AWSLOGS_CAPABILITY: &str = "com.amazonaws.ecs.capability.logging-driver.awslogs";
 
-/// From the end of a period to the change of an alarm's state, at most.
+/// The maximum delay between the end of a period and the change of an alarm's state.
 const EVALUATION_DELAY_MS: u64 = 20_000;
 
 /// `deploymentConfiguration.earlySuccessCriteria`, if it is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlySuccess {
-    /// Of the desired count.
+    /// The percentage of the desired count that must be healthy.
     pub healthy_percent: u64,
-    /// `BLOCKING`, as against `DEFERRED`.
+    /// `true` for `BLOCKING`, `false` for `DEFERRED`.
     pub waits_for_old_tasks: bool,
 }
 
 /// `deploymentConfiguration.alarms`, if it is enabled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeploymentAlarms {
-    /// They need not exist.
+    /// The alarms' names. The alarms need not exist.
     pub names: Vec<String>,
-    /// Whether the last completed deployment comes back when one fires.
+    /// Whether a firing alarm rolls back to the last completed deployment.
     pub rollback: bool,
 }
 
@@ -86,7 +86,7 @@ pub struct Awslogs {
     pub stream_prefix: String,
     /// `awslogs-create-group`.
     pub creates_group: bool,
-    /// The consequence for a task while the group does not exist.
+    /// The text that describes the group as missing, shown for a task while the group does not exist.
     pub(crate) missing_group: String,
 }
 

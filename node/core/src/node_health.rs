@@ -8,16 +8,16 @@ use std::fmt;
 
 use crate::ids::NodeId;
 
-/// Clocks of machines that ask a time server differ by milliseconds. This is more than it takes to ask all nodes, and less than what people notice in
-/// the times of their tasks.
+/// The tolerated clock skew. Synchronized clocks differ by milliseconds. This limit exceeds the time needed to query all nodes,
+/// but is less than users would notice in task timestamps.
 const CLOCKS_APART_MS: u64 = 5_000;
 
 /// What makes a node a bad leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealthIssue {
-    /// Its disk has been slower than an election for a while.
+    /// Disk writes have taken longer than an election for a while.
     SlowDisk,
-    /// Its clock is not that of a majority.
+    /// The node's clock disagrees with the majority.
     WrongClock,
 }
 
@@ -35,15 +35,16 @@ impl fmt::Display for HealthIssue {
 pub struct NodeHealth {
     /// The node.
     pub node: NodeId,
-    /// Whether its disk has been slower than an election for a while.
+    /// Whether disk writes have taken longer than an election for a while.
     pub has_slow_disk: bool,
-    /// What its clock shows, against anything that is the same for all.
+    /// The node's clock, relative to any reference that is the same for all nodes.
     pub clock_ms: i64,
     /// Where its log ends.
     pub log_end: u64,
 }
 
-/// What `one` of the nodes suffers from, by what is known of `all` that answer. A clock is judged only where a majority of the `voters` agree on the time.
+/// The health issues of the node `one`, given `all` nodes that responded. A clock counts as wrong only if a majority of the
+/// `voters` agree on the time.
 #[must_use]
 pub fn health_issues(one: &NodeHealth, all: &[NodeHealth], voters: usize) -> BTreeSet<HealthIssue> {
     let agrees = |other: &NodeHealth| {
@@ -55,19 +56,19 @@ pub fn health_issues(one: &NodeHealth, all: &[NodeHealth], voters: usize) -> BTr
     slow.into_iter().chain(wrong).collect()
 }
 
-/// The voter that should lead in place of `leader`: one that suffers from less, and from nothing that the leader does not suffer from. Of several the
-/// healthiest, then the one with the longest log, which takes over soonest.
+/// The voter that should replace `leader`, if any. A candidate's issues must be a strict subset of the leader's issues. The
+/// candidate with the fewest issues wins. Ties go to the longest log, because that node takes over soonest.
 #[must_use]
 pub fn better_leader(leader: NodeId, all: &[NodeHealth], voters: usize) -> Option<NodeId> {
     let of = |one: &NodeHealth| health_issues(one, all, voters);
     let now = of(all.iter().find(|one| one.node == leader)?);
     let others = all.iter().map(|one| (one, of(one)));
-    let better = others.filter(|(_, theirs)| theirs.len() < now.len() && theirs.is_subset(&now));
-    let best = better.min_by_key(|(one, theirs)| (theirs.len(), Reverse(one.log_end), one.node));
+    let better = others.filter(|(_, issues)| issues.len() < now.len() && issues.is_subset(&now));
+    let best = better.min_by_key(|(one, issues)| (issues.len(), Reverse(one.log_end), one.node));
     best.map(|(one, _)| one.node)
 }
 
-// Names of the first release.
+// Aliases for the names that the first release used.
 
 #[doc(hidden)]
 pub use crate::released::node_health::*;
@@ -76,20 +77,20 @@ pub use crate::released::node_health::*;
 mod tests {
     use super::*;
 
-    /// Node 1 has the first disk and clock, and so on; logs get longer.
-    fn nodes(vitals: &[(bool, i64)]) -> Vec<NodeHealth> {
-        let numbered = (1..).zip(vitals);
-        let vitals = numbered.map(|(node, (has_slow_disk, clock_ms))| NodeHealth {
+    /// Builds nodes 1, 2 and so on from pairs of slow disk and clock. Higher ids have longer logs.
+    fn nodes(samples: &[(bool, i64)]) -> Vec<NodeHealth> {
+        let numbered = (1..).zip(samples);
+        let samples = numbered.map(|(node, (has_slow_disk, clock_ms))| NodeHealth {
             node: NodeId(node),
             has_slow_disk: *has_slow_disk,
             clock_ms: *clock_ms,
             log_end: 10 * node,
         });
-        vitals.collect()
+        samples.collect()
     }
 
-    fn next(vitals: &[(bool, i64)], voters: usize) -> Option<u64> {
-        better_leader(NodeId(1), &nodes(vitals), voters).map(|node| node.0)
+    fn next(samples: &[(bool, i64)], voters: usize) -> Option<u64> {
+        better_leader(NodeId(1), &nodes(samples), voters).map(|node| node.0)
     }
 
     #[test]

@@ -7,8 +7,16 @@ pub(crate) mod root {
     };
 }
 
+pub(crate) mod agreement {
+    pub use crate::agreement::compare_digests as judge;
+}
+
 pub(crate) mod command {
-    pub use crate::command::{TaskDemand as Wish, Transition as Turn};
+    pub use crate::command::{RequestedRules as Asked, TaskDemand as Wish, Transition as Turn};
+}
+
+pub(crate) mod history {
+    pub use crate::history::{AppliedEntry as Passed, HistoryRange as Passage};
 }
 
 pub(crate) mod members {
@@ -26,7 +34,9 @@ pub(crate) mod node_health {
 }
 
 pub(crate) mod placement {
-    pub use crate::placement::ProviderRequest as Tender;
+    pub use crate::placement::{
+        ProviderPlacement as Shared, ProviderRequest as Tender, random_score as lot,
+    };
 }
 
 pub(crate) mod reconcile {
@@ -34,7 +44,11 @@ pub(crate) mod reconcile {
 }
 
 pub(crate) mod state {
-    pub use crate::state::RecentEvent as Said;
+    pub use crate::state::{RebalanceNeed as Crowd, RecentEvent as Said};
+}
+
+pub(crate) mod upgrade {
+    pub use crate::upgrade::NodeRelease as Runs;
 }
 
 impl crate::events::Point {

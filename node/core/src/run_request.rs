@@ -1,6 +1,6 @@
 //! A validated RunTask or StartTask, and the command that places it.
 
-use crate::command::{Asked, ClientToken, Missed, NewTask, NewWaiting, TaskDemand};
+use crate::command::{ClientToken, Missed, NewTask, NewWaiting, RequestedRules, TaskDemand};
 use crate::documents::{Document, Overrides, StrategyItem, Tags};
 use crate::ids::{ClusterName, DefinitionId, InstanceId, RequestId};
 use crate::network::NetworkRequest;
@@ -10,19 +10,19 @@ use crate::{Command, IdGenerator, Plan, Problem, State, place};
 /// RunTask or StartTask, parsed and checked.
 #[derive(Clone, Debug)]
 pub struct RunTaskRequest {
-    /// Whose instances.
+    /// The cluster to run the tasks in.
     pub cluster: ClusterName,
-    /// What to run.
+    /// The task definition.
     pub definition: DefinitionId,
-    /// How many; with [`Place::On`], one on each instance.
+    /// The number of tasks. With [`Place::On`], each listed instance gets one task.
     pub count: usize,
     /// TaskOverride, verbatim.
     pub overrides_document: Document,
-    /// The same, parsed.
+    /// The parsed overrides.
     pub overrides: Overrides,
-    /// `family:NAME` unless the caller gave another.
+    /// The task group, which defaults to `family:NAME`.
     pub group: String,
-    /// Empty if it was not given.
+    /// `startedBy`, or an empty string.
     pub started_by: String,
     /// Tags of the tasks.
     pub tags: Tags,
@@ -30,16 +30,16 @@ pub struct RunTaskRequest {
     pub launch_type: String,
     /// enableExecuteCommand.
     pub enable_execute_command: bool,
-    /// The client's token, where it gave one.
+    /// The client's idempotency token, if any.
     pub token: Option<ClientToken>,
-    /// Where.
+    /// Whether placement or the caller chooses the instances.
     pub place: Place,
-    /// Constraints and strategies, those of the definition included.
+    /// The constraints and strategies, including the task definition's constraints.
     pub rules: Rules,
-    /// How tasks are shared out among capacity providers; empty where they go by launch type.
+    /// The capacity provider strategy. It is empty if the request uses a launch type.
     pub strategy: Vec<StrategyItem>,
-    /// The call's own constraints and strategies as it says them; what lots are drawn with is added when it is placed.
-    pub asked: Asked,
+    /// The call's own constraints and strategies as text. The random seed is added during placement.
+    pub asked: RequestedRules,
     /// awsvpcConfiguration.
     pub network: NetworkRequest,
 }
@@ -47,9 +47,9 @@ pub struct RunTaskRequest {
 /// Where tasks may go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Wherever placement says (RunTask).
+    /// Placement chooses the instances (RunTask).
     Anywhere,
-    /// One on each of these, on one that is named twice two (StartTask).
+    /// One task for each listed instance (StartTask). An instance that is listed twice gets two tasks.
     On(Vec<InstanceId>),
 }
 
@@ -61,7 +61,8 @@ pub struct Decision {
     pub missed: Vec<Missed>,
 }
 
-/// Places what `request` asks for on `state`. A definition that is gone places nothing: the caller looked it up, `apply` would refuse it.
+/// Places the requested tasks on `state`. Places nothing if the definition was deleted after the caller looked it up, because
+/// `apply` would reject the command.
 pub fn decide(
     state: &State,
     request: RequestId,
@@ -124,7 +125,7 @@ pub fn decide(
     Decision { command, missed }
 }
 
-/// The client's token with why not all tasks were placed. Where there is something to say of that, a request without a token gets one of its own.
+/// The client's token, with the placement failures attached. A request with failures and no token gets a substitute token.
 fn token(ask: &RunTaskRequest, request: RequestId, missed: &[Missed]) -> Option<ClientToken> {
     let own = || ClientToken::of_request(ask.cluster.clone(), request);
     let given = ask.token.clone();
@@ -135,21 +136,21 @@ fn token(ask: &RunTaskRequest, request: RequestId, missed: &[Missed]) -> Option<
     })
 }
 
-/// Tasks that find no room with their capacity provider wait for it: none fails.
+/// Places tasks by a capacity provider strategy. Tasks without capacity wait instead of failing.
 fn share_out(
     ask: &RunTaskRequest,
     problem: Problem<'_>,
     order: Order<'_>,
     mint: &mut IdGenerator,
 ) -> Decision {
-    let tender = ProviderRequest {
+    let provider_request = ProviderRequest {
         problem,
         order,
         strategy: &ask.strategy,
         have: &[],
         most: ask.count,
     };
-    let shared = tender.place(mint);
+    let shared = provider_request.place(mint);
     let mut waiting: Vec<NewWaiting> = Vec::new();
     for (provider, count) in shared.short {
         let wish = TaskDemand {
@@ -185,8 +186,8 @@ fn share_out(
 }
 
 /// The placement rules of a request, as they are stored.
-fn asked(ask: &RunTaskRequest, seed: u64) -> Option<Box<Asked>> {
-    Some(Box::new(Asked {
+fn asked(ask: &RunTaskRequest, seed: u64) -> Option<Box<RequestedRules>> {
+    Some(Box::new(RequestedRules {
         seed,
         is_named: matches!(ask.place, Place::On(_)),
         ..ask.asked.clone()

@@ -6,7 +6,8 @@ use crate::command::NewInstance;
 use crate::ids::{ClusterName, InstanceId, NodeId, SessionId};
 use crate::state::{InstanceVersion, PortRange, Resources};
 
-/// A connected instance of the default cluster without attributes, with more processors and memory than a test uses up; its session has its number.
+/// A connected instance of the default cluster, with no attributes and more CPU and memory than any test needs. `number` is used
+/// for its id, token and session.
 pub fn instance(number: u128) -> NewInstance {
     NewInstance {
         connected: true,

@@ -1,4 +1,5 @@
-//! State to bytes and back. Rows in table order, indexes rebuilt at reading. Equal states have equal bytes, hence equal digests.
+//! Serializes the state to a snapshot and reads it back. Rows are written in table order, and indexes are rebuilt on reading.
+//! Equal states produce equal bytes, and therefore equal digests.
 //!
 //! The storage layer detects damage with checksums; here only parse errors are noticed.
 
@@ -22,10 +23,11 @@ use crate::state::{
 use crate::time::Millis;
 use crate::version::StateVersion;
 
-/// The number of this form. A reader takes this one and those before it.
+/// The newest snapshot format. This release reads it and all earlier formats.
 ///
-/// Nodes read each other's snapshots, and a node that goes back to the program before reads its own: a form that only a newer program can read
-/// comes with a new [`StateVersion`], and is written where the state has that version.
+/// Nodes read each other's snapshots, and a node that is rolled back to the previous release reads its own snapshot. A format
+/// that only a newer release can read therefore needs a new [`StateVersion`], and is written only once the state has that
+/// version.
 ///
 /// Format 8 is format 7 followed by named sections, so a new table needs a name and a state version but no new format.
 pub const FORMAT: u32 = 8;
@@ -35,20 +37,20 @@ const FORMAT_WITHOUT_SECTIONS: u32 = 7;
 const ROWS: &str = "rows";
 /// The section that holds the number of transactions on the generic table.
 const TRANSACTIONS: &str = "transactions";
-/// The sixth form: it has no task sets that have left.
+/// The last format without removed task sets.
 const FORMAT_WITHOUT_PAST_TASK_SETS: u32 = 6;
-/// The fifth form: it does not say either which version the state has, which is the first.
+/// The last format without a state version. Its states have version 1.
 const FORMAT_WITHOUT_VERSION: u32 = 5;
-/// The fourth form: it has no access keys either, and no client tokens of services.
+/// The last format without access keys and services' client tokens.
 const FORMAT_WITHOUT_ACCESS_KEYS: u32 = 4;
-/// The third form: it has no account settings either.
+/// The last format without account settings.
 const FORMAT_WITHOUT_SETTINGS: u32 = 3;
-/// The second form: it has no capacity providers either, and no tasks that wait for them.
+/// The last format without capacity providers and waiting tasks.
 const FORMAT_WITHOUT_PROVIDERS: u32 = 2;
-/// The first form: it has no services either.
+/// The first format, which has no services.
 const FORMAT_WITHOUT_SERVICES: u32 = 1;
 
-/// No row is larger: it holds what came in a few log entries, and the log takes none of more than 1 MiB.
+/// The size limit of a row. A row holds data from a few log entries, and an entry has at most 1 MiB.
 const ROW_MAX_BYTES: usize = 16 << 20;
 
 /// Bytes that are not a snapshot we can read.
@@ -57,19 +59,19 @@ pub enum SnapshotError {
     /// Reading failed, or the bytes ended early.
     #[error("read snapshot")]
     Io(#[from] io::Error),
-    /// Another form.
-    #[error("snapshot has format {found}, this program reads {FORMAT}")]
+    /// The snapshot has an unsupported format.
+    #[error("the snapshot has format {found}, but this release reads only formats 1 to {FORMAT}")]
     Format {
-        /// The number it has.
+        /// The snapshot's format number.
         found: u32,
     },
     /// The state has a version that this program does not know.
-    #[error("the state has version {0}, this program knows it up to version {newest}: start a newer program", newest = StateVersion::NEWEST)]
+    #[error("the state has version {0}, but this release supports only versions up to {newest}; run a newer release of Quorate", newest = StateVersion::NEWEST)]
     Version(StateVersion),
     /// A section of a newer program.
-    #[error("snapshot has the unknown section {0:?}: start a newer program")]
+    #[error("the snapshot has the unknown section {0:?}; run a newer release of Quorate")]
     Section(String),
-    /// A row that cannot be.
+    /// A row's length exceeds the limit.
     #[error("snapshot row of {0} bytes exceeds {ROW_MAX_BYTES}")]
     RowTooLarge(usize),
     /// A row that does not parse.
@@ -94,7 +96,7 @@ impl fmt::Debug for Digest {
 }
 
 impl State {
-    /// What all replicas that applied the same entries agree on. Costs a walk over the whole state.
+    /// The digest of the state, which is equal on all replicas that applied the same entries. This serializes the whole state.
     #[must_use]
     pub fn digest(&self) -> Digest {
         let mut hash = Hashing::default();
@@ -163,7 +165,7 @@ pub fn write(state: &State, to: &mut dyn Write) -> io::Result<()> {
     table(to, state.providers.len(), state.providers())?;
     table(to, state.waiting.len(), state.waiting_tasks())?;
     table(to, state.queues.len(), state.queues())?;
-    row(to, &state.lived)?;
+    row(to, &state.retention_clock)?;
     table(to, state.settings.len(), state.settings.iter())?;
     table(to, state.access_keys.len(), state.access_keys())?;
     let tokens = state.service_tokens.iter();
@@ -178,7 +180,7 @@ pub fn write(state: &State, to: &mut dyn Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Each section is its name and a table. An empty name ends them.
+/// Writes each section as a name followed by a table. An empty name ends the list.
 fn write_sections(state: &State, to: &mut dyn Write) -> io::Result<()> {
     row(to, &ROWS)?;
     table(to, state.table.rows().len(), state.table.rows())?;
@@ -199,10 +201,10 @@ fn read_sections(from: &mut dyn Read, state: &mut State) -> Result<(), SnapshotE
     }
 }
 
-/// A request that was carried out.
+/// The deduplication record of an executed request.
 #[derive(Serialize, Deserialize)]
 struct Remembered<R> {
-    /// How much time the state had lived through.
+    /// The retention clock's value when the request was executed.
     at: Millis,
     /// The reply.
     reply: R,
@@ -247,10 +249,10 @@ pub fn read(from: &mut dyn Read) -> Result<State, SnapshotError> {
         read_table(from, |one: CapacityProvider| state.put_provider(one))?;
         read_table(from, |task: WaitingTask| state.put_waiting(task))?;
         read_table(from, |queue: Queue| state.put_queue(queue))?;
-        state.lived = read_row(from)?;
+        state.retention_clock = read_row(from)?;
     } else {
         // In that format, remembered requests carry the log's time.
-        state.lived = now;
+        state.retention_clock = now;
     }
     if found > FORMAT_WITHOUT_SETTINGS {
         read_table(from, |(key, value): ((String, String), String)| {
@@ -340,7 +342,7 @@ fn read_row<T: DeserializeOwned>(from: &mut dyn Read) -> Result<T, SnapshotError
     if length > ROW_MAX_BYTES {
         return Err(SnapshotError::RowTooLarge(length));
     }
-    // Memory is taken as bytes arrive: a damaged length must not cost more than it delivers.
+    // Grow the buffer as bytes arrive, so that a corrupt length cannot cause a large allocation.
     let mut bytes = Vec::new();
     from.take(length as u64).read_to_end(&mut bytes)?;
     if bytes.len() < length {
@@ -365,7 +367,7 @@ mod tests {
     use crate::command::{Command, Entry, Item};
     use crate::documents::Document;
 
-    /// Programs of before and after read each other's snapshots, and compare their digests.
+    /// Different releases read each other's snapshots and compare their digests, so the encoding must not change.
     #[test]
     fn a_request_is_written_as_it_always_was() {
         let (at, reply) = (Millis(5), &Reply::Done);

@@ -1,4 +1,4 @@
-//! The Raft clusters that this one replaced through `recover` or `backup restore`, as rows of the generic table.
+//! Records the Raft clusters that this cluster replaced through `recover` or `backup restore`, as rows of the generic table.
 
 use crate::documents::Document;
 use crate::table::{RowKey, RowValue, Transaction};
@@ -6,7 +6,7 @@ use crate::{Command, State, StateVersion};
 
 const KIND: &str = "quorate:superseded";
 
-/// The ids of those clusters.
+/// The ids of the superseded clusters.
 pub fn clusters(state: &State) -> impl Iterator<Item = &str> {
     state
         .table()
@@ -14,7 +14,7 @@ pub fn clusters(state: &State) -> impl Iterator<Item = &str> {
         .map(|row| row.key.id.as_str())
 }
 
-/// The command that adds one. `None` for a state of the first release, which has no table.
+/// The command that records a cluster as superseded. `None` for a state of the first release, which has no generic table.
 #[must_use]
 pub fn record(state: &State, cluster_id: &str) -> Option<Command> {
     let value = RowValue {

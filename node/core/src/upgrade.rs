@@ -1,16 +1,16 @@
-//! How a cluster gets from one program to the next: which node to restart when, and what its state can do afterwards.
+//! Plans a rolling upgrade: the order in which to restart nodes, and the state version that the cluster can reach afterwards.
 
 use crate::ids::NodeId;
 use crate::version::StateVersion;
 
 /// A member's version, as far as the caller knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Runs {
-    /// Which.
+pub struct NodeRelease {
+    /// The node.
     pub node: NodeId,
-    /// Version of its program; empty where it never said.
+    /// The node's release version, or empty if it never reported a version.
     pub program: String,
-    /// The newest version of the state that the program knows; `None` where it never said.
+    /// The newest state version that the node supports, or `None` if it never reported a version.
     pub knows: Option<StateVersion>,
     /// Whether it answers.
     pub is_reachable: bool,
@@ -18,14 +18,14 @@ pub struct Runs {
     pub is_leader: bool,
 }
 
-/// The way from here to the next program on every node.
+/// The remaining steps of a rolling upgrade.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpgradePlan {
-    /// The nodes that are still to be restarted with the newest program, in order; all of them if all run the same.
+    /// The nodes to restart with the newest release, in order. If all nodes run the same release, all are listed.
     pub restart: Vec<NodeId>,
     /// Whether some nodes run a newer program than others.
     pub is_under_way: bool,
-    /// The version that the state could have if all ran the newest program that is there.
+    /// The state version that the cluster could reach if every node ran the newest release among the members.
     pub possible: StateVersion,
     /// The nodes that do not know that version.
     pub held_back_by: Vec<NodeId>,
@@ -36,11 +36,11 @@ pub struct UpgradePlan {
 /// A node that does not answer comes first, because restarting it costs no availability. The leader comes last, so that leadership moves once, to a
 /// node that need not be restarted again.
 #[must_use]
-pub fn plan(version: StateVersion, members: &[Runs]) -> UpgradePlan {
-    let newest = members.iter().map(age).max();
+pub fn plan(version: StateVersion, members: &[NodeRelease]) -> UpgradePlan {
+    let newest = members.iter().map(release_order).max();
     let mut left: Vec<_> = members
         .iter()
-        .filter(|one| Some(age(one)) != newest)
+        .filter(|one| Some(release_order(one)) != newest)
         .collect();
     let is_under_way = !left.is_empty();
     if !is_under_way {
@@ -58,8 +58,8 @@ pub fn plan(version: StateVersion, members: &[Runs]) -> UpgradePlan {
     }
 }
 
-/// Orders programs: by what they know, then by the numbers in their versions.
-fn age(one: &Runs) -> (Option<StateVersion>, Vec<u64>) {
+/// The sort key of a node's release: its newest state version, then the numbers in its release version.
+fn release_order(one: &NodeRelease) -> (Option<StateVersion>, Vec<u64>) {
     let numbers = one.program.split(|c: char| !c.is_ascii_digit());
     (
         one.knows,
@@ -67,14 +67,17 @@ fn age(one: &Runs) -> (Option<StateVersion>, Vec<u64>) {
     )
 }
 
+#[doc(hidden)]
+pub use crate::released::upgrade::*;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Node 1 leads.
-    fn members(programs: [(&str, Option<u32>); 3]) -> Vec<Runs> {
+    fn members(programs: [(&str, Option<u32>); 3]) -> Vec<NodeRelease> {
         let each = (1..).zip(programs);
-        each.map(|(node, (program, knows))| Runs {
+        each.map(|(node, (program, knows))| NodeRelease {
             node: NodeId(node),
             program: program.to_owned(),
             knows: knows.map(StateVersion),

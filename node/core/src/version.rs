@@ -1,8 +1,8 @@
-//! Versions of the replicated state: what nodes may write, what their programs know, and when a cluster moves to the next.
+//! State versions, which make rolling upgrades safe by controlling which commands nodes may write.
 //!
-//! A program must never meet an unknown command in the log: a node that skipped it would diverge permanently. So each node records the newest version
-//! that its program knows, a command is written only if the cluster has the version that introduced it, and a cluster moves to a version once all its
-//! members know it. Until then each of them can be rolled back.
+//! A node must never find an unknown command in the log, because skipping it would make the node diverge permanently. Each node
+//! therefore records the newest state version that it supports. A command is written only if the cluster has the version that
+//! introduced it. The cluster moves to a version once all members support it. Until then, any node can be rolled back.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ use crate::state::State;
 pub struct StateVersion(pub u32);
 
 impl StateVersion {
-    /// That of a cluster when it begins, and what a program knows that does not say what it knows.
+    /// The version of a new cluster. It is also assumed for a node that reports no version.
     pub const FIRST: Self = Self(1);
     /// Adds the generic table, sticky volumes, pinned image digests, runtime health and `healthy-after`.
     pub const WORKLOADS: Self = Self(2);
@@ -46,15 +46,15 @@ impl StateVersion {
     pub const VOLUME_BACKUPS: Self = Self(13);
     /// Adds topics, alerts, metric filters, prefix lists, early success of deployments, and the records of KMS and EFS.
     pub const NOTIFICATIONS: Self = Self(14);
-    /// What Compose asks of containers, names and ports, and Express services.
+    /// Adds the container options, names and ports that Compose needs, and Express services.
     pub const COMPOSE: Self = Self(15);
     /// Adds the epochs and marks of volume copies, the owners of repositories, and the off-site backup.
     pub const RESTORES: Self = Self(16);
     /// Adds the claims that tell an agent from its clone, and health checkers that abstain.
     pub const CLAIMS: Self = Self(17);
-    /// The newest that a release has. Builds for the tests of upgrades know one more.
+    /// The newest version in a release build. Builds for upgrade tests support one version more.
     pub const CURRENT: Self = Self::CLAIMS;
-    /// The newest that this program knows.
+    /// The newest version that this build supports.
     pub const NEWEST: Self = Self(Self::CURRENT.0 + cfg!(feature = "next-version") as u32);
 }
 
@@ -70,20 +70,22 @@ impl fmt::Display for StateVersion {
     }
 }
 
-/// The step to a newer version.
+/// A request to raise the state version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Raise {
     /// The version that the cluster has from then on.
     pub to: StateVersion,
-    /// The members it was decided on: refused if one of them has gone back to an older program meanwhile.
+    /// The members at the time of the decision. The request is rejected if any of them has since been rolled back to an older release.
     pub members: Vec<NodeId>,
 }
 
 /// A node whose program does not know the version that it would need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("node {node} knows the cluster's state up to version {knows}, and needs version {needs}")]
+#[error(
+    "node {node} supports the cluster's state only up to version {knows}, and needs version {needs}; upgrade Quorate on that node"
+)]
 pub struct Outdated {
-    /// Which.
+    /// The node.
     pub node: NodeId,
     /// The newest version that its program knows.
     pub knows: StateVersion,
@@ -95,7 +97,7 @@ pub struct Outdated {
 #[must_use]
 pub fn raise(state: &State, members: &[NodeId]) -> Option<Raise> {
     let known = members.iter().map(|member| state.node(*member));
-    // A member that never said what it knows may know less.
+    // A member without a record may support only an older version.
     let known: Option<Vec<_>> = known.map(|node| Some(node?.state_version)).collect();
     let known = known?.into_iter();
     let to = if is_seeded(Bug::RaisedTooEarly) {
@@ -116,10 +118,10 @@ pub fn needed(items: &[Item]) -> StateVersion {
     since.max().unwrap_or_default()
 }
 
-/// Refuses what needs a version that the cluster does not have yet.
+/// Checks that the cluster has at least the state version `needs`.
 ///
 /// # Errors
-/// Which nodes hold it back.
+/// The cluster's version is too low. The error lists the nodes that need an upgrade.
 pub fn admit(state: &State, needs: StateVersion) -> Result<(), TooEarly> {
     if needs <= state.version() {
         return Ok(());
@@ -136,14 +138,14 @@ pub fn admit(state: &State, needs: StateVersion) -> Result<(), TooEarly> {
     })
 }
 
-/// Why something may not be written yet.
+/// A request needs a newer state version than the cluster has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TooEarly {
     /// The version that it needs.
     pub needs: StateVersion,
     /// The version that the cluster has.
     pub has: StateVersion,
-    /// Nodes whose programs know less, with the versions of these.
+    /// The nodes that do not support the needed version, each with its release version.
     pub held_back_by: Vec<(NodeId, String)>,
 }
 
@@ -158,15 +160,15 @@ impl fmt::Display for TooEarly {
         )?;
         if self.held_back_by.is_empty() {
             return f.write_str(
-                "It follows within seconds of every node having a program that knows it",
+                "The version is raised within seconds once every node runs a release that supports it",
             );
         }
-        f.write_str("Older programs hold it back: ")?;
+        f.write_str("These nodes must be upgraded first: ")?;
         for (at, (node, program)) in self.held_back_by.iter().enumerate() {
             let comma = if at == 0 { "" } else { ", " };
             write!(f, "{comma}node {node} runs {program}")?;
         }
-        f.write_str(". `quorate upgrade plan` says what to do")
+        f.write_str(". Run `quorate upgrade plan` for the steps")
     }
 }
 
@@ -218,7 +220,7 @@ mod tests {
         carry_out(&mut state, runs(2, "0.3.0", 3)).unwrap();
         let step = raise(&state, &members).expect("both know version 2");
         assert_eq!(step.to, StateVersion(2));
-        // It goes back to the old program before the step is carried out.
+        // Node 2 is rolled back before the command is applied.
         carry_out(&mut state, runs(2, "0.1.0", 1)).unwrap();
         let refused = carry_out(&mut state, Command::RaiseVersion(step.clone()));
         assert!(

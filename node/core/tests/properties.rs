@@ -1,5 +1,4 @@
-//! What holds of every log: random commands over a small world. A failure prints the least log that shows it, which becomes a
-//! golden script.
+//! Property tests of the state machine on random logs. A failure prints a minimal log, which should be turned into a golden script.
 #![allow(clippy::unwrap_used)]
 
 #[path = "properties/capacity.rs"]
@@ -51,7 +50,7 @@ proptest! {
         }
     }
 
-    /// Command by command: one entry may end a task and forget it.
+    /// Applies one command at a time, because a single entry may both stop and delete a task.
     #[test]
     fn history_only_grows(log in world::log()) {
         let mut state = State::default();
@@ -79,7 +78,7 @@ proptest! {
     #[test]
     fn trying_again_at_once_changes_nothing(log in world::log(), command in world::command()) {
         let mut state = after(&log);
-        // A step is not remembered: it is refused the second time.
+        // Steps are not deduplicated, so a repeated step is rejected.
         let is_step = matches!(command, Command::StepService(_) | Command::PlaceTasks(_));
         let try_it = entry(later(&state), 0, command);
         let first = next(&mut state, &try_it);
@@ -129,18 +128,18 @@ proptest! {
         wait_ms in prop_oneof![Just(0_u64), Just(300_000), Just(4_000_000)],
     ) {
         let mut state = after(&log);
-        let (heard, policy) = (Liveness { office_ms, silent_ms }, Policy::default());
+        let (liveness, policy) = (Liveness { office_ms, silent_ms }, Policy::default());
         let now = state.now().plus_ms(wait_ms);
         let mut mint = IdGenerator::new([7; 32]);
         let mut rounds = 0;
         loop {
-            let owed = reconcile(&state, &heard, &policy, now, &mut mint);
-            if owed.is_empty() {
+            let due = reconcile(&state, &liveness, &policy, now, &mut mint);
+            if due.is_empty() {
                 break;
             }
             rounds += 1;
-            prop_assert!(rounds <= 3, "still owed: {:?}", owed);
-            for (number, command) in owed.into_iter().enumerate() {
+            prop_assert!(rounds <= 3, "still due: {:?}", due);
+            for (number, command) in due.into_iter().enumerate() {
                 let duty = entry(now, number as u128 + 100 * rounds, command);
                 prop_assert!(next(&mut state, &duty).outcomes[0].is_ok());
                 let mut again = state.clone();
@@ -213,7 +212,7 @@ fn damaged(bytes: &[u8], damage: &[(Index, u8)], end: Option<Index>) -> Vec<u8> 
     bytes
 }
 
-/// Nothing that the state has said is taken back.
+/// Checks that statuses, counters and timestamps never move backwards.
 fn only_forward(before: &State, now: &State) -> Result<(), TestCaseError> {
     prop_assert!(now.now() >= before.now());
     for old in before.tasks() {
@@ -222,7 +221,7 @@ fn only_forward(before: &State, now: &State) -> Result<(), TestCaseError> {
             None => prop_assert_eq!(old.last, TaskStatus::Stopped),
         }
     }
-    // Whoever waits goes on waiting, is placed, or is stopped; only then it is forgotten.
+    // A waiting task keeps waiting, is placed or is stopped. It may be deleted only after it has stopped.
     for old in before.waiting_tasks() {
         match (now.waiting_task(&old.new.id), &old.stopped) {
             (Some(new), None) => prop_assert_eq!(&new.new, &old.new),
@@ -248,7 +247,7 @@ fn only_forward(before: &State, now: &State) -> Result<(), TestCaseError> {
 }
 
 fn task_forward(old: &Task, new: &Task) -> Result<(), TestCaseError> {
-    // An id that was forgotten may be given again in this small world: then it is another task.
+    // The generators may reuse a deleted task's id for a different task.
     if old.assigned_index != new.assigned_index {
         return Ok(());
     }

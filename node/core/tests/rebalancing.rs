@@ -1,14 +1,14 @@
-//! What holds of rebalancing from wherever a service's tasks are: it comes to an end, where no move is worth it any more, it never
-//! leaves the bounds, and it does what was planned. The judge counts tasks one by one and knows nothing of placement.
+//! Property tests of rebalancing from random initial placements. Rebalancing must terminate when no move helps, stay within the
+//! service's bounds, and match its forecast. The checker counts tasks directly, independently of the placement engine.
 #![allow(clippy::unwrap_used)]
 
-mod town;
+mod simulation;
 
 use proptest::prelude::*;
 use quorate_core::Policy;
 use quorate_core::forecast::What;
 
-use town::{MACHINES_MAX, Town, Wanted, machine, wanted};
+use simulation::{MACHINES_MAX, ServiceSetup, Simulation, machine, wanted};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 192, failure_persistence: None, ..ProptestConfig::default() })]
@@ -18,15 +18,15 @@ proptest! {
         machines in proptest::collection::vec(machine(), 1..MACHINES_MAX),
         wanted in wanted(),
     ) {
-        let mut town = Town::new(&machines, &[wanted], Policy::default());
-        let planned = town.forecast_moves();
-        let moves = town.settle()?;
-        // A task is moved once a level at most.
-        prop_assert!(moves.len() <= 2 * town.tasks_of(0).len(), "{} moves", moves.len());
-        town.is_as_good_as_can_be(0)?;
+        let mut simulation = Simulation::new(&machines, &[wanted], Policy::default());
+        let planned = simulation.forecast_moves();
+        let moves = simulation.settle()?;
+        // Each task moves at most once per level.
+        prop_assert!(moves.len() <= 2 * simulation.tasks_of(0).len(), "{} moves", moves.len());
+        simulation.is_as_good_as_can_be(0)?;
         let done = moves.iter().flat_map(|one| [(What::Start, one.to), (What::Stop, one.from)]);
         prop_assert_eq!(planned, done.collect::<Vec<_>>());
-        prop_assert_eq!(town.forecast_moves(), []);
+        prop_assert_eq!(simulation.forecast_moves(), []);
     }
 
     #[test]
@@ -36,9 +36,9 @@ proptest! {
     ) {
         let machines: Vec<_> = zones.into_iter().map(|zone| (zone, zone, 100)).collect();
         wanted.strategies = Vec::new();
-        let mut town = Town::new(&machines, &[wanted], Policy::default());
-        town.settle()?;
-        town.is_even(0)?;
+        let mut simulation = Simulation::new(&machines, &[wanted], Policy::default());
+        simulation.settle()?;
+        simulation.is_even(0)?;
     }
 
     #[test]
@@ -48,14 +48,14 @@ proptest! {
         moves_per_minute in 1_u64..4,
     ) {
         let policy = Policy { moves_per_minute, ..Policy::default() };
-        let mut town = Town::new(&machines, &all, policy);
-        let moves = town.settle()?;
+        let mut simulation = Simulation::new(&machines, &all, policy);
+        let moves = simulation.settle()?;
         let budget = usize::try_from(moves_per_minute).unwrap();
         for window in moves.windows(budget + 1) {
             prop_assert!(window[budget].at.since_ms(window[0].at) >= 60_000, "{:?}", window);
         }
         for service in 0..all.len() {
-            town.has_not_too_many(service)?;
+            simulation.has_not_too_many(service)?;
         }
     }
 
@@ -65,7 +65,7 @@ proptest! {
         wanted in wanted(),
         which in 0_u8..4,
     ) {
-        let mut still = Wanted { strategies: Vec::new(), ..wanted };
+        let mut still = ServiceSetup { strategies: Vec::new(), ..wanted };
         let mut policy = Policy::default();
         match which {
             0 => still.rebalances = false,
@@ -73,8 +73,8 @@ proptest! {
             2 => still.strategies = vec![("binpack", "memory"), ("spread", "host")],
             _ => policy.moves_per_minute = 0,
         }
-        let mut town = Town::new(&machines, &[still], policy);
-        prop_assert_eq!(town.settle()?.len(), 0);
-        prop_assert_eq!(town.forecast_moves(), []);
+        let mut simulation = Simulation::new(&machines, &[still], policy);
+        prop_assert_eq!(simulation.settle()?.len(), 0);
+        prop_assert_eq!(simulation.forecast_moves(), []);
     }
 }

@@ -1,8 +1,8 @@
-//! Golden scripts: `node/core/scripts/*.txt`, one behaviour a file. Commands in; outcomes, changes, duties and placements out.
+//! Runs the golden scripts in `node/core/scripts/*.txt`. Each script covers one behaviour.
 //!
-//! A step is a line; what it came to stands below it, indented. After every step the state's invariants must hold, and a
-//! snapshot of it must read back as the same state. `UPDATE_SCRIPTS=1` writes what came out into the scripts, to be read in
-//! the diff. The words of a step are told in `script/mod.rs`.
+//! Each step is a line, followed by its expected output, indented. After every step, the state's invariants must hold, and a
+//! snapshot must read back as the same state. `UPDATE_SCRIPTS=1` rewrites the expected output, which you then review in the diff.
+//! `script/mod.rs` describes the syntax.
 #![allow(clippy::unwrap_used)]
 #![expect(
     clippy::disallowed_methods,
@@ -66,11 +66,14 @@ fn first_difference(expected: &str, actual: &str) -> String {
     for (number, line) in expected.lines().enumerate() {
         let came = actual_lines.next().unwrap_or("(end)");
         if line != came {
-            return format!("  line {}\n  says  {line}\n  came  {came}", number + 1);
+            return format!(
+                "  line {}\n  expected  {line}\n  actual    {came}",
+                number + 1
+            );
         }
     }
     format!(
-        "  came after its end: {}",
+        "  unexpected output after the end: {}",
         actual_lines.next().unwrap_or("(an empty line)")
     )
 }

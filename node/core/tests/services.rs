@@ -1,43 +1,43 @@
-//! What holds of the service scheduler whatever happens to tasks and instances: a fleet that fails at random, and a judge that counts
-//! tasks one by one. A failure prints the least story that shows it.
+//! Property tests of the service scheduler on a fleet with random faults. An independent checker counts the tasks. A failure
+//! prints a minimal sequence of actions.
 #![allow(clippy::unwrap_used)]
 
 mod fleet;
 mod reader;
 
-use fleet::real::thought;
-use fleet::{Fleet, Happening, happening};
+use fleet::forecasts::planned_change;
+use fleet::{Action, Fleet, action};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Less than all services together may want.
+/// Memory per instance that may be too little for all services together.
 const SCARCE_MIB: u64 = 800;
-/// More than that.
+/// Memory per instance that is enough for all services.
 const ENOUGH_MIB: u64 = 2400;
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn decisions_keep_the_bounds_and_come_to_an_end(story in vec(happening(), 1..40)) {
+    fn decisions_keep_the_bounds_and_come_to_an_end(actions in vec(action(), 1..40)) {
         let mut fleet = Fleet::new(SCARCE_MIB);
-        for happening in &story {
-            fleet.go(happening)?;
+        for action in &actions {
+            fleet.go(action)?;
         }
     }
 
     #[test]
-    fn when_faults_end_services_come_to_rest(story in vec(happening(), 1..25)) {
+    fn when_faults_end_services_come_to_rest(actions in vec(action(), 1..25)) {
         let mut fleet = Fleet::new(ENOUGH_MIB);
-        for happening in &story {
-            fleet.go(happening)?;
+        for action in &actions {
+            fleet.go(action)?;
         }
         fleet.recover();
-        // The longest gap after failures.
-        fleet.go(&Happening::Wait { ms: 27 * 60 * 1000 })?;
+        // Wait out the longest launch backoff.
+        fleet.go(&Action::Wait { ms: 27 * 60 * 1000 })?;
         for _ in 0..20 {
-            fleet.go(&Happening::AllWell)?;
-            fleet.go(&Happening::Wait { ms: 45_000 })?;
+            fleet.go(&Action::AllWell)?;
+            fleet.go(&Action::Wait { ms: 45_000 })?;
         }
         fleet.is_at_rest()?;
     }
@@ -47,11 +47,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_forecast_matches_what_happens(story in vec(happening(), 0..25), thought in thought()) {
+    fn a_forecast_matches_what_happens(actions in vec(action(), 0..25), planned_change in planned_change()) {
         let mut fleet = Fleet::new(SCARCE_MIB);
-        for happening in &story {
-            fleet.go(happening)?;
+        for action in &actions {
+            fleet.go(action)?;
         }
-        fleet.comes_true(&thought)?;
+        fleet.check_forecast(&planned_change)?;
     }
 }

@@ -1,4 +1,4 @@
-//! Access keys: made, switched off and on, deleted.
+//! Applies the commands that create, activate, deactivate and delete access keys.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl Applier<'_> {
     ) -> Result<Reply, Rejection> {
         let mut key = self.known_access_key(&update.id)?;
         if update.status == KeyStatus::Inactive && update.keeps_one {
-            self.check_another(&key)?;
+            self.check_other_active_key(&key)?;
         }
         if key.status != update.status {
             key.status = update.status;
@@ -67,7 +67,7 @@ impl Applier<'_> {
     ) -> Result<Reply, Rejection> {
         let key = self.known_access_key(&deletion.id)?;
         if deletion.keeps_one {
-            self.check_another(&key)?;
+            self.check_other_active_key(&key)?;
         }
         self.state.access_keys.remove(&key.id);
         Ok(Reply::AccessKey(Box::new(key)))
@@ -79,7 +79,7 @@ impl Applier<'_> {
     }
 
     /// Another usable key must remain.
-    fn check_another(&self, key: &AccessKey) -> Result<(), AccessKeyRejection> {
+    fn check_other_active_key(&self, key: &AccessKey) -> Result<(), AccessKeyRejection> {
         let mut others = self.state.access_keys().filter(|one| one.id != key.id);
         if key.status == KeyStatus::Active && !others.any(|one| one.status == KeyStatus::Active) {
             return Err(AccessKeyRejection::Last(key.id.clone()));

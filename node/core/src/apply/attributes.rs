@@ -8,18 +8,18 @@ use crate::command::{Change, InstanceAttribute, Rejection, Reply};
 use crate::ids::InstanceId;
 use crate::state::{Instance, InstanceStatus};
 
-/// ECS: custom attributes of one instance.
+/// ECS's limit on custom attributes per instance.
 const CUSTOM_ATTRIBUTES_MAX: usize = 10;
 
 impl Applier<'_> {
-    /// All or none. Of one name given twice, the last counts.
+    /// Sets all attributes atomically. If a name is given twice, the last value wins.
     pub(super) fn put_attributes(
         &mut self,
         attributes: &[InstanceAttribute],
     ) -> Result<Reply, Rejection> {
         let mut changed: BTreeMap<InstanceId, Instance> = BTreeMap::new();
         for one in attributes {
-            let instance = self.to_be_changed(&mut changed, one.instance)?;
+            let instance = self.working_copy(&mut changed, one.instance)?;
             let custom = Arc::make_mut(&mut instance.custom_attributes);
             custom.insert(one.name.clone(), one.value.clone());
             if custom.len() > CUSTOM_ATTRIBUTES_MAX {
@@ -30,7 +30,7 @@ impl Applier<'_> {
         Ok(Reply::Attributes(attributes.to_vec()))
     }
 
-    /// The reply has those that were there, with their values.
+    /// Deletes attributes. The reply lists the attributes that existed, with their values.
     pub(super) fn delete_attributes(
         &mut self,
         attributes: &[InstanceAttribute],
@@ -38,7 +38,7 @@ impl Applier<'_> {
         let mut changed: BTreeMap<InstanceId, Instance> = BTreeMap::new();
         let mut deleted = Vec::new();
         for one in attributes {
-            let instance = self.to_be_changed(&mut changed, one.instance)?;
+            let instance = self.working_copy(&mut changed, one.instance)?;
             let custom = Arc::make_mut(&mut instance.custom_attributes);
             deleted.extend(custom.remove(&one.name).map(|value| InstanceAttribute {
                 value,
@@ -49,8 +49,8 @@ impl Applier<'_> {
         Ok(Reply::Attributes(deleted))
     }
 
-    /// Those that are ACTIVE or DRAINING become what is wanted; others are left alone, and not in the reply. Services look at their
-    /// tasks there; standalone tasks stay as they are.
+    /// Sets instances to DRAINING or ACTIVE. Unknown and deregistered instances are skipped and omitted from the reply. Services
+    /// with tasks on the changed instances become due for reconciliation. Standalone tasks are not affected.
     pub(super) fn set_draining(&mut self, instances: &[InstanceId], is_draining: bool) -> Reply {
         let status = if is_draining {
             InstanceStatus::Draining
@@ -59,7 +59,7 @@ impl Applier<'_> {
         };
         let (mut changed, mut done) = (BTreeMap::new(), Vec::new());
         for id in instances {
-            if let Ok(instance) = self.to_be_changed(&mut changed, *id) {
+            if let Ok(instance) = self.working_copy(&mut changed, *id) {
                 instance.status = status;
                 done.push(*id);
             }
@@ -75,8 +75,8 @@ impl Applier<'_> {
         Reply::Instances(done)
     }
 
-    /// The instance as it will be, unless it was deregistered.
-    fn to_be_changed<'a>(
+    /// Returns the working copy of an instance in `changed`, adding it if necessary. Rejects a deregistered instance.
+    fn working_copy<'a>(
         &self,
         changed: &'a mut BTreeMap<InstanceId, Instance>,
         id: InstanceId,
@@ -89,7 +89,7 @@ impl Applier<'_> {
         Ok(changed.entry(id).or_insert_with(|| instance.clone()))
     }
 
-    /// Puts those that differ from what is there, and says which. Services that follow the instances of a cluster are to look.
+    /// Stores the instances that differ from the state, and returns their ids. Services that depend on the cluster's instances become due.
     fn put_changed(&mut self, mut changed: BTreeMap<InstanceId, Instance>) -> Vec<InstanceId> {
         changed.retain(|id, instance| self.state.instance(id) != Some(instance));
         let ids = changed.keys().copied().collect();
@@ -100,7 +100,7 @@ impl Applier<'_> {
             let before = self.state.instance(&id).cloned();
             self.put_instance(instance);
             self.touch(Change::Instance(id));
-            self.welcome(before.as_ref(), id);
+            self.schedule_rebalancing(before.as_ref(), id);
         }
         for cluster in &clusters {
             self.mark_followers_due(cluster);

@@ -6,12 +6,12 @@ use crate::ids::{InstanceId, ServiceKey};
 use crate::state::{Instance, MOVES_WINDOW_MS, Moving, Service, Task};
 use crate::time::Millis;
 
-/// How long after an instance came the services that it could help look at it: instances that come together are seen together.
-const COMPANY_MS: u64 = 5_000;
+/// The delay between an instance joining and the rebalancing check, so that one check covers instances that join together.
+const REBALANCE_DELAY_MS: u64 = 5_000;
 
 impl Applier<'_> {
-    /// Whether a move of the service's may begin with this task.
-    pub(super) fn may_leave(&self, service: &Service, moving: &Moving) -> bool {
+    /// Whether the move may begin: no other move is in progress, and the task to replace is a live task of the service.
+    pub(super) fn may_begin_move(&self, service: &Service, moving: &Moving) -> bool {
         let of_service = |task: &Task| task.service_key().as_ref() == Some(&service.key);
         let task = self.state.task(&moving.from);
         service.balance.moving.is_none()
@@ -26,8 +26,8 @@ impl Applier<'_> {
         balance.began_at.push(self.now);
     }
 
-    /// An instance is there, or has changed: where it takes tasks that it did not take as it was, services whose tasks crowd look at it.
-    pub(super) fn welcome(&mut self, before: Option<&Instance>, id: InstanceId) {
+    /// Schedules a rebalancing check for unevenly spread services, if a new or changed instance may accept tasks that it did not accept before.
+    pub(super) fn schedule_rebalancing(&mut self, before: Option<&Instance>, id: InstanceId) {
         let Some(now) = self.state.instance(&id) else {
             return;
         };
@@ -45,15 +45,17 @@ impl Applier<'_> {
             placement_index.and_then(|placement_index| placement_index.zones.get(now.zone()));
         let is_new_zone = zone.is_none_or(|zone| zone.len() == 1);
         let clusters = self.state.hosted_by(&cluster);
-        let movers = clusters
+        let rebalancing_candidates = clusters
             .iter()
-            .flat_map(|one| self.state.movers_in(one, is_new_zone));
-        let movers: Vec<ServiceKey> = movers.map(|service| service.key.clone()).collect();
-        for key in movers {
+            .flat_map(|one| self.state.rebalancing_candidates_in(one, is_new_zone));
+        let rebalancing_candidates: Vec<ServiceKey> = rebalancing_candidates
+            .map(|service| service.key.clone())
+            .collect();
+        for key in rebalancing_candidates {
             let Some(mut service) = self.state.service(&key).cloned() else {
                 continue;
             };
-            let soon = self.now.plus_ms(COMPANY_MS);
+            let soon = self.now.plus_ms(REBALANCE_DELAY_MS);
             service.balance.is_stirred = true;
             service.changes += 1;
             service.look_at = Some(service.look_at.map_or(soon, |at| at.min(soon)));

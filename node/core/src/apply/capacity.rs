@@ -1,4 +1,4 @@
-//! Capacity providers: made, updated, deleted, attached to clusters.
+//! Applies the commands that create, update and delete capacity providers, and attach them to clusters.
 
 use super::Applier;
 use crate::command::{Change, NewProvider, Rejection, Reply};
@@ -30,7 +30,7 @@ impl Applier<'_> {
         }))
     }
 
-    /// Its Auto Scaling group is its own for life.
+    /// Replaces a provider's document. A provider's Auto Scaling group never changes.
     pub(super) fn update_provider(
         &mut self,
         name: &ProviderName,
@@ -89,7 +89,7 @@ impl Applier<'_> {
         Ok(Reply::Cluster(name.clone()))
     }
 
-    /// All providers are there, and the strategy names no others.
+    /// Checks that all providers exist, and that the default strategy names only these providers.
     pub(super) fn check_capacity(
         &self,
         cluster: &ClusterName,
@@ -122,7 +122,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Whether a task, one that waits or a service of the cluster would be without it.
+    /// Whether a live task, a waiting task or a service of the cluster uses the provider.
     fn is_used(&self, cluster: &ClusterName, provider: &ProviderName) -> bool {
         let mut tasks = self.state.tasks_in(cluster);
         let mut waiting = self.state.waiting_in(cluster);

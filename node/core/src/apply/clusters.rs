@@ -1,4 +1,4 @@
-//! Clusters: made, revived, deleted.
+//! Applies the commands that create, update and delete clusters. Creating an INACTIVE cluster again reactivates it.
 
 use super::Applier;
 use crate::command::{Change, Rejection, Reply};
@@ -48,7 +48,8 @@ impl Applier<'_> {
         Ok(Reply::Cluster(name.clone()))
     }
 
-    /// Tasks are looked at first: each is on an instance, and so would never be named.
+    /// Deletes an empty cluster. Tasks are checked before instances: tasks run on instances, so in the other order a rejection
+    /// would never mention tasks.
     pub(super) fn delete_cluster(&mut self, name: &ClusterName) -> Result<Reply, Rejection> {
         let cluster = self
             .state
@@ -78,14 +79,14 @@ impl Applier<'_> {
             return Err(Rejection::ClusterHasServices(name.clone()));
         }
         cluster.status = ClusterStatus::Inactive;
-        // Its capacity providers are free of it.
+        // Detach the cluster's capacity providers.
         cluster.capacity = Capacity::default();
         self.state.put_cluster(cluster);
         self.touch(Change::Cluster(name.clone()));
         Ok(Reply::Cluster(name.clone()))
     }
 
-    /// The cluster, if things may be put into it.
+    /// Checks that the cluster exists and is ACTIVE.
     pub(super) fn active_cluster(&self, name: &ClusterName) -> Result<(), Rejection> {
         match self.state.cluster(name).map(|cluster| cluster.status) {
             Some(ClusterStatus::Active) => Ok(()),

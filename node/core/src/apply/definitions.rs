@@ -1,4 +1,4 @@
-//! Task definitions: registered, deregistered, deleted. Revision numbers rise and are never given twice.
+//! Applies the commands that register, deregister and delete task definitions. Revision numbers increase and are never reused.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::documents::{DefinitionSpec, Document, Tag};
 use crate::ids::{DefinitionId, Family};
 use crate::state::{DefinitionStatus, Service, ServiceStatus, TaskDefinition};
 
-/// A definition to be deleted that was still used is looked at again after this long.
+/// The delay before retrying the purge of a deleted definition that was still in use.
 const PURGE_AGAIN_MS: u64 = 60_000;
 
 impl Applier<'_> {
@@ -46,7 +46,7 @@ impl Applier<'_> {
         Ok(Reply::Definition(id))
     }
 
-    /// Repeating it is no error: the revision stays INACTIVE, with its first time.
+    /// Marks a revision as INACTIVE. This is idempotent: a repeat keeps the original deregistration time.
     pub(super) fn deregister_definition(&mut self, id: &DefinitionId) -> Result<Reply, Rejection> {
         let definition = self
             .state
@@ -70,7 +70,7 @@ impl Applier<'_> {
         Ok(Reply::Definition(id.clone()))
     }
 
-    /// Those that are INACTIVE, or were asked for before, are in the reply.
+    /// Marks INACTIVE revisions for deletion. The reply also lists the revisions that were already marked.
     pub(super) fn delete_definitions(&mut self, ids: &[DefinitionId]) -> Reply {
         let mut done = Vec::new();
         for id in ids {
@@ -92,7 +92,7 @@ impl Applier<'_> {
         Reply::Definitions(done)
     }
 
-    /// One walk over what may use a definition serves all that are due.
+    /// Removes the revisions that are due for deletion and unused. A single scan of tasks and services covers all due revisions.
     pub(super) fn purge_definitions(&mut self) -> Reply {
         let due: Vec<DefinitionId> = self.state.deletions_due(self.now).cloned().collect();
         if due.is_empty() {
@@ -114,7 +114,7 @@ impl Applier<'_> {
         Reply::Done
     }
 
-    /// By tasks as long as they are shown, and by services that have not ended.
+    /// The definitions used by any retained task, even a stopped task, or by a service that is not INACTIVE.
     fn used_definitions(&self) -> BTreeSet<DefinitionId> {
         let tasks = self.state.tasks().map(|task| &task.definition);
         let waiting = self.state.waiting_tasks();

@@ -1,4 +1,4 @@
-//! Records the faults of machines: those that agents report, and tasks that fail to start.
+//! Records machine faults, which come from agents' health reports and from tasks that fail to start.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::command::{Change, Rejection, Reply};
 use crate::ids::{InstanceId, SessionId};
 use crate::state::{FAILURES_KEPT, Impairment, MachineHealth, StartFailure, StopCode, Task};
 
-/// Characters of a failure's reason that an instance keeps.
+/// A start failure's reason is truncated to this many characters.
 const REASON_MAX_CHARS: usize = 300;
 
 impl Applier<'_> {
@@ -32,12 +32,12 @@ impl Applier<'_> {
             }
         });
         if is_repaired {
-            self.welcome(None, id);
+            self.schedule_rebalancing(None, id);
         }
         Ok(Reply::Done)
     }
 
-    /// Takes a task that its agent has reported as stopped.
+    /// Records a start failure on the task's instance, if the agent reported that the task failed to start.
     pub(super) fn note_start_failure(&mut self, task: &Task) {
         if task.stop_code != Some(StopCode::TaskFailedToStart) || !self.is_resilient() {
             return;
@@ -56,7 +56,8 @@ impl Applier<'_> {
         });
     }
 
-    /// A task runs. That clears its revision's failure on its own instance, and points at the machine wherever else the revision failed.
+    /// Records that a task is running, which clears its revision's start failure on this instance. The revision evidently works,
+    /// so its failures on other instances now count against those machines.
     pub(super) fn note_start(&mut self, task: &Task) {
         let is_same = |failure: &StartFailure| failure.definition == task.definition;
         let failed_on = self.state.instances_with_faults().filter(|one| {

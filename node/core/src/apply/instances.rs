@@ -1,4 +1,4 @@
-//! Container instances: registered, connected, disconnected, deregistered, lost.
+//! Applies the lifecycle of container instances: registration, disconnection, deregistration and loss.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const EVICTED_REASON: &str =
 pub(super) const DEREGISTERED_REASON: &str = "Container instance deregistered.";
 
 impl Applier<'_> {
-    /// A first registration makes an instance; a repeated one (same token) and a returning one find theirs.
+    /// Creates an instance on its first registration. A retry finds the existing instance by token, and a returning agent finds it by id.
     pub(super) fn register_instance(
         &mut self,
         new: &NewInstance,
@@ -43,7 +43,7 @@ impl Applier<'_> {
         };
         let before = known.and_then(|id| self.state.instance(&id).cloned());
         let mut instance = match known {
-            // Its id was minted for another before: it comes again, and is minted the next.
+            // The generated id belongs to another instance. The agent retries and gets a new id.
             None if self.state.instance(&new.id).is_some() => {
                 return Err(Rejection::StaleSession(new.id));
             }
@@ -66,7 +66,7 @@ impl Applier<'_> {
         self.touch(Change::Instance(id));
         self.put_instance(instance);
         self.mark_followers_due(&new.cluster);
-        self.welcome(before.as_ref(), id);
+        self.schedule_rebalancing(before.as_ref(), id);
         Ok(reply)
     }
 
@@ -206,15 +206,15 @@ impl Applier<'_> {
     ) -> Result<Reply, Rejection> {
         let mut instance = self.instance_in_session(id, session)?.clone();
         if instance.connected {
-            self.cut_off(&mut instance);
+            self.mark_disconnected(&mut instance);
             self.put_instance(instance);
             self.touch(Change::Instance(id));
         }
         Ok(Reply::Done)
     }
 
-    /// Its agent's stream stands no more, or did not stand before.
-    fn cut_off(&self, instance: &mut Instance) {
+    /// Marks the instance's agent as disconnected, if it was connected, and counts a change.
+    fn mark_disconnected(&self, instance: &mut Instance) {
         if instance.connected {
             instance.connected = false;
             instance.connection_changed_at = self.now;
@@ -246,7 +246,7 @@ impl Applier<'_> {
         instance.status = InstanceStatus::Inactive;
         instance.awaits_volume_report = false;
         instance.network = None;
-        self.cut_off(&mut instance);
+        self.mark_disconnected(&mut instance);
         let (incarnation, cluster) = (instance.incarnation, instance.cluster.clone());
         self.put_instance(instance);
         self.mark_followers_due(&cluster);
@@ -269,7 +269,7 @@ impl Applier<'_> {
             return Ok(Reply::Done);
         }
         instance.incarnation += u64::from(has_tasks);
-        self.cut_off(&mut instance);
+        self.mark_disconnected(&mut instance);
         self.put_instance(instance);
         if self.is_resilient() {
             self.lose_tasks(id, |this, task| {
@@ -296,12 +296,12 @@ impl Applier<'_> {
             Some(_) => {}
             None => drop(self.disconnect(id, session)?),
         }
-        // A deployment waits for the task of its hook, and nothing would replace that.
+        // Hook tasks are ended, because their deployment waits for them and nothing would replace them.
         self.lose_tasks(id, |_, task| task.hook_of.is_some());
         Ok(Reply::Done)
     }
 
-    /// Ends the tasks that are stopping anyway and those that `is_given_up`, and marks the others as lost.
+    /// Ends the tasks that are already stopping or that match `is_given_up`, and marks the remaining tasks as lost.
     fn lose_tasks(&mut self, id: InstanceId, is_given_up: impl Fn(&Self, &Task) -> bool) {
         let tasks: Vec<Task> = self.state.live_tasks_on(&id).cloned().collect();
         for task in tasks {
@@ -339,7 +339,7 @@ impl Applier<'_> {
     }
 
     /// Whether the task is lost, and its instance still cannot confirm a stop.
-    pub(super) fn is_out_of_reach(&self, task: &Task) -> bool {
+    pub(super) fn is_unreachable(&self, task: &Task) -> bool {
         let instance = self.state.instance(&task.instance);
         task.lost_at.is_some() && instance.is_some_and(|one| !one.is_reporting())
     }
@@ -363,13 +363,13 @@ impl Applier<'_> {
         self.put_instance(instance);
         self.touch(Change::Instance(id));
         if error.is_none() {
-            // The agent reports those that ended meanwhile, and says nothing of the others.
+            // The agent reports only the tasks that ended during the outage, so the lost marks are cleared here.
             let tasks = self.state.live_tasks_on(&id);
             let lost: Vec<Task> = tasks.filter(|it| it.lost_at.is_some()).cloned().collect();
             lost.into_iter().for_each(|task| self.set_lost(task, None));
         }
         self.mark_followers_due(&before.cluster);
-        self.welcome(Some(&before), id);
+        self.schedule_rebalancing(Some(&before), id);
         Ok(Reply::Done)
     }
 
@@ -384,7 +384,7 @@ impl Applier<'_> {
         Reply::Done
     }
 
-    /// The instance, if `session` is still its newest.
+    /// Returns the instance, if it is registered and `session` is its current session.
     pub(super) fn instance_in_session(
         &self,
         id: InstanceId,
@@ -401,7 +401,7 @@ impl Applier<'_> {
         Ok(instance)
     }
 
-    /// Ends all tasks of an instance here and now, without its agent.
+    /// Marks all tasks of an instance as STOPPED immediately, without waiting for its agent.
     fn give_up_tasks(&mut self, id: InstanceId, code: StopCode, reason: &str) {
         let given_up: Vec<_> = self.state.live_tasks_on(&id).map(|task| task.id).collect();
         for task in given_up {

@@ -1,6 +1,9 @@
-//! The replicated state machine: the only writer of [`State`]. Synchronous, total, the same on every replica.
+//! The replicated state machine, which is the only writer of [`State`]. It is synchronous, deterministic and defined for every command.
 //!
-//! A command either fits and is carried out whole, or is rejected and changes nothing.
+//! A command is either applied completely, or rejected without changing anything.
+//!
+//! Replicas of different releases must stay byte-identical. A text that this module writes into the state, such as a stop reason,
+//! therefore cannot be reworded without a new [`StateVersion`].
 
 mod access_keys;
 mod attributes;
@@ -8,11 +11,11 @@ mod balance;
 mod capacity;
 mod clusters;
 mod definitions;
+mod emit;
 mod impairment;
 mod instances;
 mod network;
 mod nodes;
-mod notes;
 mod observe;
 mod pauses;
 mod proxies;
@@ -37,29 +40,29 @@ use crate::state::{NodeRecord, State};
 use crate::time::Millis;
 use crate::version::StateVersion;
 
-/// How long a request id is remembered: longer than any caller goes on trying.
+/// How long a request id is retained for deduplication. This is longer than any caller keeps retrying.
 pub(crate) const REQUEST_KEPT_MS: u64 = 5 * 60 * 1000;
 /// The most that one entry advances the retention clock. A leader's clock may jump ahead by hours while its callers are still retrying.
-const LIVED_PER_ENTRY_MS: u64 = 60_000;
-/// How long a client token is remembered: a day, as long as people retry by hand.
+const RETENTION_ADVANCE_MAX_MS: u64 = 60_000;
+/// How long a client token is retained. A day covers manual retries.
 pub(crate) const TOKEN_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
-/// Forgetting costs something; each entry pays for a few more than it can add.
-const FORGET_PER_ENTRY: usize = 1024;
+/// The most expired records that one entry removes from each table. This bounds the cost, and exceeds the number that an entry can add.
+const EXPIRE_PER_ENTRY: usize = 1024;
 
-/// Applies the entry at `index`: what each command came to, and what was touched.
+/// Applies the log entry at `index`. Returns the outcome of each command and the resources that changed.
 pub fn apply(state: &mut State, index: u64, entry: &Entry) -> Applied {
     begin(state, index, entry.at);
-    let applied = Applier::of(state).take_all(&entry.items);
+    let applied = Applier::of(state).apply_items(&entry.items);
     forget(state);
     applied
 }
 
-/// The same, with each command's effects reported separately, for the history.
+/// Applies an entry like [`apply`], but reports each command's effects separately, for the history.
 pub fn apply_each(state: &mut State, index: u64, entry: &Entry) -> Vec<Applied> {
     begin(state, index, entry.at);
     let mut each = Vec::with_capacity(entry.items.len());
     for item in &entry.items {
-        each.push(Applier::of(state).take_all(std::slice::from_ref(item)));
+        each.push(Applier::of(state).apply_items(std::slice::from_ref(item)));
     }
     forget(state);
     each
@@ -74,27 +77,29 @@ fn begin(state: &mut State, index: u64, at: Millis) {
     state.applied_index = index;
     let passed_ms = at.since_ms(state.now);
     state.now = state.now.max(at);
-    state.lived = state.lived.plus_ms(passed_ms.min(LIVED_PER_ENTRY_MS));
+    state.retention_clock = state
+        .retention_clock
+        .plus_ms(passed_ms.min(RETENTION_ADVANCE_MAX_MS));
 }
 
 fn forget(state: &mut State) {
-    let before = state.lived.minus_ms(REQUEST_KEPT_MS);
-    state.requests.forget(before, FORGET_PER_ENTRY);
+    let before = state.retention_clock.minus_ms(REQUEST_KEPT_MS);
+    state.requests.forget(before, EXPIRE_PER_ENTRY);
     let before = state.now.minus_ms(TOKEN_KEPT_MS);
-    state.tokens.forget(before, FORGET_PER_ENTRY);
-    state.service_tokens.forget(before, FORGET_PER_ENTRY);
-    state.past_task_sets.forget(before, FORGET_PER_ENTRY);
-    state.table.expire(state.now, FORGET_PER_ENTRY);
+    state.tokens.forget(before, EXPIRE_PER_ENTRY);
+    state.service_tokens.forget(before, EXPIRE_PER_ENTRY);
+    state.past_task_sets.forget(before, EXPIRE_PER_ENTRY);
+    state.table.expire(state.now, EXPIRE_PER_ENTRY);
 }
 
-/// The first reply, if the item repeats a request that was executed.
+/// Returns the original reply, if the item is a retry of a request that was already executed.
 pub(crate) fn earlier_reply<'a>(state: &'a State, item: &Item) -> Option<&'a Reply> {
-    let reply = is_worth_remembering(&item.command).then(|| state.remembered(item.request))?;
+    let reply = needs_deduplication(&item.command).then(|| state.remembered(item.request))?;
     reply.filter(|_| !is_seeded(Bug::RequestsForgotten))
 }
 
 /// Starts tasks in a planning view. They were placed on that view, so they fit.
-pub(crate) fn foresee(view: &mut State, tasks: &[NewTask]) {
+pub(crate) fn start_in_view(view: &mut State, tasks: &[NewTask]) {
     let mut applier = Applier::of(view);
     for new in tasks {
         applier.reserve_one(new);
@@ -102,7 +107,7 @@ pub(crate) fn foresee(view: &mut State, tasks: &[NewTask]) {
     }
 }
 
-/// Where one entry is worked on.
+/// Applies the commands of one log entry, and collects their changes and events.
 struct Applier<'a> {
     state: &'a mut State,
     now: Millis,
@@ -122,10 +127,10 @@ impl<'a> Applier<'a> {
         }
     }
 
-    fn take_all(mut self, items: &[Item]) -> Applied {
+    fn apply_items(mut self, items: &[Item]) -> Applied {
         let (mut outcomes, mut causes) = (Vec::with_capacity(items.len()), Vec::new());
         for (place, item) in items.iter().enumerate() {
-            outcomes.push(self.take(item));
+            outcomes.push(self.apply_item(item));
             causes.extend(std::mem::take(&mut self.changes).into_iter().map(|change| {
                 crate::history::Cause {
                     change,
@@ -147,13 +152,13 @@ impl<'a> Applier<'a> {
 }
 
 impl Applier<'_> {
-    fn take(&mut self, item: &Item) -> Outcome {
+    fn apply_item(&mut self, item: &Item) -> Outcome {
         if let Some(reply) = earlier_reply(self.state, item) {
             return Ok(reply.clone());
         }
         let reply = self.execute(&item.command)?;
-        if is_worth_remembering(&item.command) {
-            let at = self.state.lived;
+        if needs_deduplication(&item.command) {
+            let at = self.state.retention_clock;
             self.state.requests.put(item.request, at, reply.clone());
         }
         Ok(reply)
@@ -353,7 +358,7 @@ impl Applier<'_> {
 
 /// Whether the command is not idempotent. Reports and reconciliation are the most frequent commands and are idempotent, so remembering them would
 /// only fill the table.
-fn is_worth_remembering(command: &Command) -> bool {
+fn needs_deduplication(command: &Command) -> bool {
     match command {
         Command::CreateCluster { .. }
         | Command::UpdateCluster { .. }

@@ -1,4 +1,4 @@
-//! Subnets of instances and addresses of tasks: allocated, reserved and released.
+//! Allocates subnets to instances, and reserves and releases the addresses of tasks.
 
 use super::Applier;
 use crate::command::NewTask;
@@ -6,7 +6,7 @@ use crate::network::{InstanceNetwork, NetworkOffer, PROBLEM_ATTRIBUTE, SUBNET_AT
 use crate::state::{Instance, Task};
 
 impl Applier<'_> {
-    /// Gives an instance that registers a subnet. It keeps the one that it has, unless the settings changed and it runs no task.
+    /// Assigns a subnet to a registering instance. The instance keeps its existing subnet, unless the settings changed and it runs no task.
     pub(super) fn join_network(&self, instance: &mut Instance, offer: Option<NetworkOffer>) {
         let Some(offer) = offer else {
             instance

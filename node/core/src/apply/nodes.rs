@@ -1,4 +1,5 @@
-//! Node records: each node with the one disk that it votes with, and its invitation, arrival and permanent removal.
+//! Applies changes to the records of control plane nodes: invitation, join, promotion and permanent removal. A record binds a
+//! node to the single disk that it votes with.
 
 use quorate_bugs::{Bug, is_seeded};
 
@@ -19,7 +20,7 @@ impl Applier<'_> {
             Some(other) if new.store != Some(other) => {
                 return Err(Rejection::NodeHasOtherStore { node, known: other });
             }
-            // An invited node shows its token first.
+            // An invited node must first join with its token.
             None if known.invitation.is_some() => {
                 return Err(NodeRejection::NotInvited(node).into());
             }
@@ -38,7 +39,7 @@ impl Applier<'_> {
         Ok(Reply::Done)
     }
 
-    /// Versions only rise; a step that was taken before changes nothing.
+    /// Raises the state version if all members support the new version. The version never decreases, so a repeat changes nothing.
     pub(super) fn raise_version(&mut self, raise: &Raise) -> Result<Reply, Rejection> {
         let needs = raise.to;
         for node in raise.members.iter().copied() {

@@ -1,5 +1,5 @@
-//! What agents saw, worked into tasks. Statuses go forward only, ends are set once, and a report of an older session counts nothing.
-//! Health alone goes back and forth, while a container runs.
+//! Applies agents' reports to tasks. A status only moves forward, stop details are set once, and reports from an older session
+//! are rejected. Only the health of a running container can change in both directions.
 
 use quorate_bugs::{Bug, is_seeded};
 
@@ -19,8 +19,8 @@ impl Applier<'_> {
         tasks: &[TaskObserved],
     ) -> Result<Reply, Rejection> {
         self.instance_in_session(instance, session)?;
-        for seen in tasks {
-            self.observe_task(instance, seen);
+        for report in tasks {
+            self.observe_task(instance, report);
         }
         Ok(Reply::Done)
     }
@@ -41,12 +41,13 @@ impl Applier<'_> {
         Ok(Reply::Done)
     }
 
-    /// Tasks that are not on this instance, or have ended, are none of the agent's: it hears so from its full set.
-    fn observe_task(&mut self, instance: InstanceId, seen: &TaskObserved) {
+    /// Applies the report on one task. A task that has ended or is on another instance is ignored; the agent learns that from its
+    /// full set of assignments.
+    fn observe_task(&mut self, instance: InstanceId, report: &TaskObserved) {
         let current = self
             .state
             .tasks
-            .get(&seen.task)
+            .get(&report.task)
             .filter(|task| task.instance == instance)
             .filter(|task| task.holds_resources() || is_seeded(Bug::StatusGoesBack));
         let Some(before) = current.cloned() else {
@@ -54,7 +55,7 @@ impl Applier<'_> {
         };
         let mut task = Task::clone(&before);
         for container in &mut task.containers {
-            if let Some(observed) = seen
+            if let Some(observed) = report
                 .containers
                 .iter()
                 .find(|observed| observed.name == container.name)
@@ -62,21 +63,21 @@ impl Applier<'_> {
                 observe_container(container, observed);
             }
         }
-        task.pull_started_at = task.pull_started_at.or(seen.pull_started_at);
-        task.pull_stopped_at = task.pull_stopped_at.or(seen.pull_stopped_at);
-        task.execution_stopped_at = task.execution_stopped_at.or(seen.execution_stopped_at);
-        if task.last.may_become(seen.status) || is_seeded(Bug::StatusGoesBack) {
-            self.advance(&mut task, seen);
+        task.pull_started_at = task.pull_started_at.or(report.pull_started_at);
+        task.pull_stopped_at = task.pull_stopped_at.or(report.pull_stopped_at);
+        task.execution_stopped_at = task.execution_stopped_at.or(report.execution_stopped_at);
+        if task.last.may_become(report.status) || is_seeded(Bug::StatusGoesBack) {
+            self.advance(&mut task, report);
         }
-        self.confirm(&mut task, seen);
+        self.confirm(&mut task, report);
         if task.health() != Health::Healthy {
             task.healthy_at = None;
         } else if before.health() != Health::Healthy {
             task.healthy_at = Some(self.now);
         }
-        // A change of health is an event of its own, unless it came with one.
-        let is_news = healths(&before).ne(healths(&task)) || before.lost_at != task.lost_at;
-        if task.version == before.version && is_news {
+        // A health change needs its own event, unless a status change has already raised the version.
+        let has_new_changes = healths(&before).ne(healths(&task)) || before.lost_at != task.lost_at;
+        if task.version == before.version && has_new_changes {
             task.version += 1;
         }
         if is_healthy(&before, self.now) && !is_healthy(&task, self.now) && task.holds_resources() {
@@ -92,14 +93,14 @@ impl Applier<'_> {
     }
 
     /// A report shows that a lost task is still there, and may show that it has run for `healthy-after`.
-    fn confirm(&self, task: &mut Task, seen: &TaskObserved) {
-        if !self.is_out_of_reach(task) {
+    fn confirm(&self, task: &mut Task, report: &TaskObserved) {
+        if !self.is_unreachable(task) {
             task.lost_at = None;
         }
         if task.confirmation != Some(Confirmation::Awaited) {
             return;
         }
-        if seen.is_steady {
+        if report.is_steady {
             task.confirmation = Some(Confirmation::Received(self.now));
         } else if !self.confirms_tasks(task.instance) {
             // The agent was rolled back to a release that sends no such report.
@@ -107,8 +108,8 @@ impl Applier<'_> {
         }
     }
 
-    fn advance(&mut self, task: &mut Task, seen: &TaskObserved) {
-        match seen.status {
+    fn advance(&mut self, task: &mut Task, report: &TaskObserved) {
+        match report.status {
             TaskStatus::Stopped => {
                 let never_ran = task.started_at.is_none();
                 let guess = if never_ran {
@@ -117,8 +118,8 @@ impl Applier<'_> {
                     StopCode::EssentialContainerExited
                 };
                 if task.stop_code.is_none() {
-                    task.stop_code = seen.stop_code.or(Some(guess));
-                    task.stopped_reason.clone_from(&seen.reason);
+                    task.stop_code = report.stop_code.or(Some(guess));
+                    task.stopped_reason.clone_from(&report.reason);
                 }
                 for container in &mut task.containers {
                     container.status = ContainerStatus::Stopped;
@@ -149,26 +150,26 @@ fn healths(task: &Task) -> impl Iterator<Item = Option<Health>> {
     task.containers.iter().map(|container| container.health)
 }
 
-fn observe_container(container: &mut Container, seen: &ContainerObserved) {
+fn observe_container(container: &mut Container, report: &ContainerObserved) {
     if container.status == ContainerStatus::Stopped {
         return;
     }
-    container.status = container.status.max(seen.status);
-    if !seen.runtime_id.is_empty() {
-        container.runtime_id.clone_from(&seen.runtime_id);
+    container.status = container.status.max(report.status);
+    if !report.runtime_id.is_empty() {
+        container.runtime_id.clone_from(&report.runtime_id);
     }
-    if !seen.image_digest.is_empty() {
-        container.image_digest.clone_from(&seen.image_digest);
+    if !report.image_digest.is_empty() {
+        container.image_digest.clone_from(&report.image_digest);
     }
-    if !seen.bindings.is_empty() {
-        container.bindings.clone_from(&seen.bindings);
+    if !report.bindings.is_empty() {
+        container.bindings.clone_from(&report.bindings);
     }
     if container.status == ContainerStatus::Running && container.health.is_some() {
-        container.health = seen.health.or(container.health);
+        container.health = report.health.or(container.health);
     }
-    if seen.status == ContainerStatus::Stopped {
-        container.exit_code = seen.exit_code;
-        container.reason.clone_from(&seen.reason);
-        container.last_output.clone_from(&seen.last_output);
+    if report.status == ContainerStatus::Stopped {
+        container.exit_code = report.exit_code;
+        container.reason.clone_from(&report.reason);
+        container.last_output.clone_from(&report.last_output);
     }
 }

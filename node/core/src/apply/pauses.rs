@@ -7,7 +7,7 @@ use crate::ids::DeploymentId;
 use crate::state::{Pause, PauseStatus, RolloutStatus, Service, ServiceDeployment, StopCode, Task};
 
 impl Applier<'_> {
-    /// The deployment waits at each of the service's hooks for this stage.
+    /// Pauses the deployment at each of the service's hooks for this stage.
     pub(super) fn pause(&mut self, service: &Service, id: DeploymentId, stage: Stage) {
         let Some(mut record) = self.state.service_deployment(id).cloned() else {
             return;
@@ -96,7 +96,7 @@ impl Applier<'_> {
         record.updated_at = self.now;
         let service = self.active_service(&record.service)?;
         self.state.put_service_deployment(record);
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::Deployment(id))
     }
 
@@ -148,7 +148,7 @@ impl Applier<'_> {
         let is_success = task.stop_code == Some(StopCode::EssentialContainerExited)
             && !codes.is_empty()
             && codes.iter().all(|code| *code == 0);
-        // It is refused where the pause has already ended.
+        // The decision is rejected if the pause has already ended, which is harmless.
         let _ = self.decide_pause(id, &hook, !is_success);
     }
 
@@ -164,7 +164,7 @@ impl Applier<'_> {
             .filter(|one| is_over(one))
             .filter_map(|one| one.task)
         {
-            // A task that has been forgotten needs no stop.
+            // The stop is rejected if the task's record has expired, which is harmless.
             let _ = self.stop_task(
                 task,
                 StopCode::ServiceSchedulerInitiated,

@@ -1,4 +1,4 @@
-//! Proxies: their roles and reports, the votes on the health of targets, and the drain before a task stops.
+//! Applies proxies' roles, reports and votes on target health, and tracks connection draining before a task stops.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use crate::table::RowKey;
 /// How long after the deregistration delay a stop waits for a proxy that is connected but does not confirm.
 const CONFIRMATION_LIMIT_MS: u64 = 10 * 60 * 1000;
 
-/// No other task takes the traffic of one whose volume is held, and a pool of connections never closes by itself.
+/// The drain timeout of a task whose volume is on hold. It is short because no other task can take over the traffic, and a
+/// connection pool never closes by itself.
 const HELD_DRAIN_MS: u64 = 2000;
 
 impl Applier<'_> {

@@ -1,4 +1,4 @@
-//! Services as their authors want them: made, updated, deleted; their deployments stopped, their tasks protected.
+//! Applies users' commands for services: create, update, delete, stop a deployment, and protect tasks.
 
 use super::{Applier, task_sets};
 use crate::command::{
@@ -20,7 +20,7 @@ const DELETED_REASON: &str = "The service was deleted.";
 impl Applier<'_> {
     pub(super) fn create_service(&mut self, new: &NewService) -> Result<Reply, Rejection> {
         let key = || new.key.clone();
-        if let Some(known) = self.made_before(new) {
+        if let Some(known) = self.earlier_creation(new) {
             return known;
         }
         self.active_cluster(&new.key.cluster)?;
@@ -61,7 +61,7 @@ impl Applier<'_> {
     }
 
     /// The result of an earlier call with this client token: the same service, in its current state, or a conflict.
-    fn made_before(&self, new: &NewService) -> Option<Result<Reply, Rejection>> {
+    fn earlier_creation(&self, new: &NewService) -> Option<Result<Reply, Rejection>> {
         let token = new.token.as_deref()?;
         let record = self.state.service_token(&new.key.cluster, token)?;
         let key = ServiceKey {
@@ -76,7 +76,7 @@ impl Applier<'_> {
     }
 
     fn new_service(&self, new: &NewService) -> Service {
-        // Its steps go on from those of an earlier service of this name: no step decided for that one fits this one.
+        // The counters continue from an earlier service of this name, so that a step planned for the earlier service is rejected.
         let earlier = self.state.service(&new.key);
         Service {
             key: new.key.clone(),
@@ -131,7 +131,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// A new PRIMARY; what was in progress is over.
+    /// Starts a new PRIMARY deployment, and stops any deployment in progress.
     fn begin_deployment(&mut self, service: &mut Service, new: &NewDeployment) {
         self.revert_traffic(service);
         self.end_rollouts(service, RolloutStatus::Stopped, REPLACED_REASON);
@@ -171,7 +171,7 @@ impl Applier<'_> {
         });
     }
 
-    /// What ended long ago makes room, unless the service may still go back to it.
+    /// Removes the oldest finished deployment records, except records that the service may still roll back to.
     fn forget_rollouts(&mut self, service: &Service) {
         let is_needed = |one: &ServiceDeployment| {
             !one.status.is_final()
@@ -189,7 +189,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Ends whatever service deployment of the service is not final.
+    /// Ends all unfinished service deployments of the service.
     pub(super) fn end_rollouts(
         &mut self,
         service: &mut Service,
@@ -247,13 +247,13 @@ impl Applier<'_> {
         if let Some(deploy) = &update.deploy {
             self.begin_deployment(&mut service, deploy);
         }
-        task_sets::unsettle_where_counts_differ(&mut service, found, self.now);
+        task_sets::mark_rescaled_sets(&mut service, found, self.now);
         service.updates += 1;
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::Service(update.key.clone()))
     }
 
-    /// Repeating it while tasks are ending is no error.
+    /// Starts deleting a service. Repeating the call while its tasks are stopping succeeds.
     pub(super) fn delete_service(
         &mut self,
         key: &ServiceKey,
@@ -278,7 +278,7 @@ impl Applier<'_> {
         service.status = ServiceStatus::Draining;
         service.spec.desired_count = 0;
         service.updates += 1;
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::Service(key.clone()))
     }
 
@@ -308,11 +308,11 @@ impl Applier<'_> {
         record.status = wanted;
         record.updated_at = self.now;
         self.state.put_service_deployment(record);
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::Deployment(id))
     }
 
-    /// Tasks without a service, and ended ones, are skipped; the response reports them from the state.
+    /// Sets or clears task protection. Standalone and stopped tasks are skipped; the response reports them from the state.
     pub(super) fn protect_tasks(&mut self, tasks: &[TaskId], for_ms: Option<u64>) -> Reply {
         let until = for_ms.map(|span_ms| self.now.plus_ms(span_ms));
         let mut protected = Vec::new();
@@ -337,7 +337,7 @@ impl Applier<'_> {
         Reply::Tasks(protected)
     }
 
-    /// The service, if it may be changed.
+    /// Returns a copy of the service, if it is ACTIVE.
     pub(super) fn active_service(&self, key: &ServiceKey) -> Result<Service, Rejection> {
         let service = self.state.service(key).cloned();
         let service = service.ok_or_else(|| Rejection::ServiceNotFound(key.clone()))?;
@@ -347,8 +347,8 @@ impl Applier<'_> {
         Ok(service)
     }
 
-    /// Puts a service that was changed by its author: whatever was decided about it before is outdated.
-    pub(super) fn put_stepped(&mut self, mut service: Service) {
+    /// Stores a service that a user changed, and invalidates any scheduler step that was planned before the change.
+    pub(super) fn put_updated(&mut self, mut service: Service) {
         service.steps += 1;
         service.look_at = Some(self.now);
         self.touch(Change::Service(service.key.clone()));
@@ -371,7 +371,7 @@ impl Applier<'_> {
     }
 }
 
-/// A deployment that begins.
+/// Builds a new deployment that is in progress.
 pub(super) fn deployment(
     id: DeploymentId,
     definition: &DefinitionId,

@@ -1,10 +1,10 @@
-//! Account settings, put and deleted.
+//! Applies the commands that set and delete account settings.
 
 use super::Applier;
 use crate::command::Reply;
 
 impl Applier<'_> {
-    /// Without a value: back to the account's default, or ECS's.
+    /// Sets an account setting. `None` deletes the setting, so that the account's default or ECS's default applies again.
     pub(super) fn put_setting(
         &mut self,
         principal: Option<&str>,
@@ -12,7 +12,7 @@ impl Applier<'_> {
         value: Option<&str>,
     ) -> Reply {
         let key = (principal.unwrap_or_default().to_owned(), name.to_owned());
-        let told = match value {
+        let reported = match value {
             Some(value) => {
                 self.state.settings.insert(key, value.to_owned());
                 Some(value.to_owned())
@@ -26,7 +26,7 @@ impl Applier<'_> {
         Reply::Setting {
             principal: principal.map(str::to_owned),
             name: name.to_owned(),
-            value: told,
+            value: reported,
         }
     }
 }

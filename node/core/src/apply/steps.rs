@@ -24,7 +24,7 @@ const PLACEMENTS_REMEMBERED: usize = 8;
 
 impl Applier<'_> {
     pub(super) fn step_service(&mut self, step: &ServiceStep) -> Result<Reply, Rejection> {
-        let is_news = self.check_step(step)?;
+        let has_new_changes = self.check_step(step)?;
         let tasks: Vec<&NewTask> = step
             .start
             .iter()
@@ -52,24 +52,24 @@ impl Applier<'_> {
             .service(&step.key)
             .cloned()
             .expect("checked in check_step");
-        for turn in &step.turns {
-            self.turn(&mut service, turn);
+        for transition in &step.turns {
+            self.apply_transition(&mut service, transition);
         }
         let was_rebalancing = service.is_rebalancing();
         for topic in &step.settled {
             service
                 .said
-                .retain(|said| said.of.is_some() || said.topic != *topic);
+                .retain(|recent| recent.of.is_some() || recent.topic != *topic);
         }
         for (set, topic) in &step.settled_of {
-            let is_it = |said: &RecentEvent| said.of == Some(*set) && said.topic == *topic;
-            service.said.retain(|said| !is_it(said));
+            let is_it = |recent: &RecentEvent| recent.of == Some(*set) && recent.topic == *topic;
+            service.said.retain(|recent| !is_it(recent));
         }
         for event in &step.events {
-            self.say(&mut service, event);
+            self.record_event(&mut service, event);
         }
         let is_rebalanced = was_rebalancing && !service.is_rebalancing() && service.spec.rebalances;
-        service.look_at = if is_news {
+        service.look_at = if has_new_changes {
             Some(self.now)
         } else {
             step.look_at
@@ -90,7 +90,7 @@ impl Applier<'_> {
         Ok(Reply::Done)
     }
 
-    /// Refuses what was outdated meanwhile; otherwise, whether something has changed that the decision did not see.
+    /// Rejects a stale step. For a valid step, returns whether the service has changes that the scheduler did not see.
     fn check_step(&self, step: &ServiceStep) -> Result<bool, Rejection> {
         let moved = || Rejection::ServiceMoved(step.key.clone());
         let service = self
@@ -98,10 +98,11 @@ impl Applier<'_> {
             .service(&step.key)
             .ok_or_else(|| Rejection::ServiceNotFound(step.key.clone()))?;
         let counts_on_all = !step.stop.is_empty() || step.turns.iter().any(is_settling);
-        let is_outrun = counts_on_all && service.losses != step.seen_losses;
-        let is_behind = service.steps == step.seen_steps && service.step_mark == step.seen_mark;
-        if !is_behind && !is_seeded(Bug::StepsNotCounted)
-            || is_outrun && !is_seeded(Bug::LossesOverlooked)
+        let has_new_losses = counts_on_all && service.losses != step.seen_losses;
+        let follows_last_step =
+            service.steps == step.seen_steps && service.step_mark == step.seen_mark;
+        if !follows_last_step && !is_seeded(Bug::StepsNotCounted)
+            || has_new_losses && !is_seeded(Bug::LossesOverlooked)
         {
             return Err(moved());
         }
@@ -138,7 +139,10 @@ impl Applier<'_> {
                 })
         };
         if !step.stop.iter().all(lives)
-            || !step.turns.iter().all(|turn| self.fits(service, step, turn))
+            || !step
+                .turns
+                .iter()
+                .all(|transition| self.fits(service, step, transition))
         {
             return Err(moved());
         }
@@ -146,7 +150,7 @@ impl Applier<'_> {
     }
 
     /// Whether the transition names existing deployments, and removes none in which the same step starts a task.
-    fn fits(&self, service: &Service, step: &ServiceStep, turn: &Transition) -> bool {
+    fn fits(&self, service: &Service, step: &ServiceStep, transition: &Transition) -> bool {
         let is_listed = |id: &DeploymentId| service.deployment(*id).is_some();
         let is_set = |id: &DeploymentId| service.task_set(*id).is_some();
         let rolls = |id: &DeploymentId| is_listed(id) && !is_set(id);
@@ -164,9 +168,9 @@ impl Applier<'_> {
                 .chain(waiting().filter_map(|new| new.service.as_ref()));
             !members.any(is_of) && step.start.iter().all(|start| start.deployment != *id)
         };
-        match turn {
+        match transition {
             Transition::Want(_) | Transition::EndMove => true,
-            Transition::Move(moving) => self.may_leave(service, moving),
+            Transition::Move(moving) => self.may_begin_move(service, moving),
             Transition::Recover(id) => is_listed(id),
             Transition::Complete(id) | Transition::TimeOut(id) => rolls(id),
             Transition::Fail { deployment, .. } => rolls(deployment),
@@ -197,9 +201,9 @@ impl Applier<'_> {
         }
     }
 
-    fn turn(&mut self, service: &mut Service, turn: &Transition) {
-        match turn {
-            Transition::Want(count) => self.want(service, *count),
+    fn apply_transition(&mut self, service: &mut Service, transition: &Transition) {
+        match transition {
+            Transition::Want(count) => self.set_desired_count(service, *count),
             Transition::Recover(id) => self.edit(service, *id, |one| one.failed_in_row = 0),
             Transition::Complete(id) => self.complete(service, *id),
             Transition::Fail {
@@ -236,7 +240,7 @@ impl Applier<'_> {
         }
     }
 
-    fn want(&mut self, service: &mut Service, count: u64) {
+    fn set_desired_count(&mut self, service: &mut Service, count: u64) {
         if service.spec.desired_count != count {
             service.spec.desired_count = count;
             self.note_action(&service.key, Action::DesiredCountUpdated);
@@ -296,7 +300,7 @@ impl Applier<'_> {
         }
     }
 
-    /// The earlier deployment is PRIMARY again under its own id, with whatever tasks it still has.
+    /// Rolls back: the earlier deployment becomes PRIMARY again, and keeps its id and its remaining tasks.
     fn roll_back(
         &mut self,
         service: &mut Service,
@@ -338,7 +342,7 @@ impl Applier<'_> {
 
     fn stop_member(&mut self, key: &ServiceKey, stop: &ServiceStop) -> Result<Reply, Rejection> {
         let task = self.state.task(&stop.task);
-        if let Some(lost) = task.filter(|task| self.is_out_of_reach(task)) {
+        if let Some(lost) = task.filter(|task| self.is_unreachable(task)) {
             self.end_lost_task(lost.id, lost.instance);
             return Ok(Reply::Done);
         }
@@ -353,12 +357,12 @@ impl Applier<'_> {
         let id = task.and_then(|task| task.service.as_ref().map(|member| member.deployment));
         let service = self.state.service(key).cloned();
         if let (Some(id), Some(mut service)) = (id, service) {
-            self.failed(&mut service, id);
+            self.add_failure(&mut service, id);
             self.put_service(service);
         }
     }
 
-    fn failed(&self, service: &mut Service, id: DeploymentId) {
+    fn add_failure(&self, service: &mut Service, id: DeploymentId) {
         self.edit(service, id, |one| {
             one.failed_in_row += 1;
             one.failed_in_all += 1;
@@ -366,13 +370,14 @@ impl Applier<'_> {
         });
     }
 
-    fn say(&mut self, service: &mut Service, event: &NewEvent) {
+    /// Appends a service event, and remembers it by topic so that the scheduler can suppress repeats.
+    fn record_event(&mut self, service: &mut Service, event: &NewEvent) {
         service.event_count += 1;
         if let Some(topic) = event.topic {
-            let is_about = |said: &RecentEvent| said.topic == topic && said.of == event.of;
+            let is_about = |recent: &RecentEvent| recent.topic == topic && recent.of == event.of;
             service
                 .said
-                .retain(|said| !is_about(said) || said.message != event.message);
+                .retain(|recent| !is_about(recent) || recent.message != event.message);
             service.said.push(RecentEvent {
                 topic,
                 of: event.of,
@@ -384,7 +389,11 @@ impl Applier<'_> {
             } else {
                 1
             };
-            let about = service.said.iter().filter(|said| is_about(said)).count();
+            let about = service
+                .said
+                .iter()
+                .filter(|recent| is_about(recent))
+                .count();
             let oldest = service.said.iter().position(is_about);
             if let Some(oldest) = oldest.filter(|_| about > remembered) {
                 service.said.remove(oldest);
@@ -400,7 +409,7 @@ impl Applier<'_> {
         self.state.remove_event(&service.key, oldest);
     }
 
-    /// A task changes that is not STOPPED: its service is to be looked at.
+    /// Marks the service of a changed task as due for reconciliation, unless the task is STOPPED.
     pub(super) fn mark_due(&mut self, task: &TaskId) {
         let live = self.state.task(task).filter(|task| task.holds_resources());
         if let Some(key) = live.and_then(Task::service_key) {
@@ -408,7 +417,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Something changed that the service is to look at.
+    /// Counts a change, and marks the service as due for reconciliation.
     pub(super) fn mark_service_due(&mut self, key: &ServiceKey) {
         let service = self.state.service(key).cloned();
         let mut service = service.expect("a task's service is never removed");
@@ -418,7 +427,7 @@ impl Applier<'_> {
         self.put_service(service);
     }
 
-    /// Makes the services look again whose deployment is watching an alarm that a transaction has changed.
+    /// Marks a service as due if its deployment in progress watches an alarm that the transaction changed.
     pub(super) fn mark_alarm_watchers_due(&mut self, transaction: &Transaction) {
         let changed = transaction
             .puts
@@ -451,7 +460,7 @@ impl Applier<'_> {
         }
     }
 
-    /// A service has lost a task: it is stopping, has ended or is no longer healthy.
+    /// Records that a service lost a task: the task is stopping, has ended or is no longer healthy.
     pub(super) fn note_loss(&mut self, task: &Task) {
         if let Some(mut service) = self.service_of(task) {
             self.count_loss(&mut service, task);
@@ -459,12 +468,12 @@ impl Applier<'_> {
         }
     }
 
-    /// A task ends. If that was not requested and it had not been healthy for a while, it counts as a failure of its deployment.
+    /// Records the end of a service's task. An unrequested end counts as a deployment failure, unless the task had been healthy for a while.
     pub(super) fn note_end(&mut self, task: &Task) {
         let Some(mut service) = self.service_of(task) else {
             return;
         };
-        let was_told = task.stopping_at.is_some();
+        let was_stop_requested = task.stopping_at.is_some();
         let is_own_fault = match task.stop_code {
             Some(StopCode::TaskFailedToStart | StopCode::EssentialContainerExited) | None => true,
             Some(
@@ -476,7 +485,7 @@ impl Applier<'_> {
             ) => false,
         };
         let member = task.service.as_ref().map(|member| member.deployment);
-        if !was_told && self.has_completed(&service, task) {
+        if !was_stop_requested && self.has_completed(&service, task) {
             let (count, mut document) = (
                 service.spec.desired_count.saturating_sub(1),
                 service.document.object(),
@@ -487,13 +496,13 @@ impl Applier<'_> {
                 service.updates + 1,
                 service.steps + 1,
             );
-            self.want(&mut service, count);
+            self.set_desired_count(&mut service, count);
         } else if let Some(id) = member
             && is_own_fault
-            && !was_told
+            && !was_stop_requested
             && !was_steady(task, self.now)
         {
-            self.failed(&mut service, id);
+            self.add_failure(&mut service, id);
         }
         self.count_loss(&mut service, task);
         self.put_service(service);
@@ -502,11 +511,12 @@ impl Applier<'_> {
     fn count_loss(&self, service: &mut Service, task: &Task) {
         service.losses += 1;
         if let Some(member) = &task.service {
-            task_sets::unsettle(service, member.deployment, self.now);
+            task_sets::mark_stabilizing(service, member.deployment, self.now);
         }
     }
 
-    /// A server also exits with 0 when its machine shuts down, so a task whose agent was away has not completed.
+    /// Whether a run-once task finished successfully. A server also exits with 0 when its machine shuts down, so the exit does
+    /// not count if the agent was disconnected in the meantime.
     fn has_completed(&self, service: &Service, task: &Task) -> bool {
         let (state, since) = (&*self.state, task.created_at);
         state.version() >= crate::StateVersion::COMPOSE
@@ -556,8 +566,8 @@ impl Applier<'_> {
     }
 }
 
-/// A task set is steady only if no task of it was lost meanwhile.
-fn is_settling(turn: &Transition) -> bool {
-    matches!(turn, Transition::Shift { .. })
-        || matches!(turn, Transition::Stabilize { stability, .. } if *stability == Stability::SteadyState)
+/// Whether the transition (a traffic shift, or a task set becoming steady) is valid only if no task was lost since it was planned.
+fn is_settling(transition: &Transition) -> bool {
+    matches!(transition, Transition::Shift { .. })
+        || matches!(transition, Transition::Stabilize { stability, .. } if *stability == Stability::SteadyState)
 }

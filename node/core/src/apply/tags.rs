@@ -6,7 +6,7 @@ use crate::documents::tags::{TAGS_MAX, is_reserved};
 use crate::documents::{Tag, Tags};
 
 impl Applier<'_> {
-    /// A key that is there gets the new value.
+    /// Adds tags. An existing key gets the new value.
     pub(super) fn tag(&mut self, resource: &Tagged, new: &[Tag]) -> Result<Reply, Rejection> {
         self.change_tags(resource, |tags| {
             for tag in new {
@@ -18,7 +18,7 @@ impl Applier<'_> {
         })
     }
 
-    /// A key that is not there is no error.
+    /// Removes tags. Unknown keys are ignored.
     pub(super) fn untag(&mut self, resource: &Tagged, keys: &[String]) -> Result<Reply, Rejection> {
         self.change_tags(resource, |tags| tags.retain(|one| !keys.contains(&one.key)))
     }
@@ -32,7 +32,7 @@ impl Applier<'_> {
         let before = before.ok_or_else(|| Rejection::TaggedNotFound(resource.clone()))?;
         let mut tags = before.clone();
         change(&mut tags);
-        // Those that ECS puts there itself are not counted (its quota "Tags per resource").
+        // Tags that ECS adds itself do not count towards its quota "Tags per resource".
         if tags.iter().filter(|tag| !is_reserved(&tag.key)).count() > TAGS_MAX {
             return Err(Rejection::TooManyTags(resource.clone()));
         }

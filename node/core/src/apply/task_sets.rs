@@ -1,4 +1,4 @@
-//! Task sets as their authors want them: made, scaled, PRIMARY, deleted. Their tasks are the scheduler's business.
+//! Applies users' commands for task sets: create, scale, make PRIMARY and delete. The scheduler starts and stops their tasks.
 
 use super::Applier;
 use super::services::deployment;
@@ -50,7 +50,7 @@ impl Applier<'_> {
             ..deployment(id, &new.deploy.spec.definition, self.now, self.now)
         };
         service.deployments.insert(0, one);
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::TaskSet(key(id)))
     }
 
@@ -67,7 +67,7 @@ impl Applier<'_> {
                 set.stabilize(Stability::Stabilizing, self.now);
             }
         }
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::TaskSet(update.key.clone()))
     }
 
@@ -81,11 +81,11 @@ impl Applier<'_> {
             self.edit(&mut service, before, |_| {});
             self.forget_parameters(&service, before);
         }
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::TaskSet(key.clone()))
     }
 
-    /// Repeating it while tasks are ending is no error; force may be added.
+    /// Starts deleting a task set. The call may be repeated while its tasks are stopping, and a repeat may add `force`.
     pub(super) fn delete_task_set(
         &mut self,
         deletion: &TaskSetDeletion,
@@ -113,11 +113,11 @@ impl Applier<'_> {
             set.is_forced |= deletion.force;
             set.stabilize(Stability::Stabilizing, self.now);
         }
-        self.put_stepped(service);
+        self.put_updated(service);
         Ok(Reply::TaskSet(key.clone()))
     }
 
-    /// The service, if task sets of it may be changed.
+    /// Returns a copy of the service, if it is ACTIVE and has an EXTERNAL controller.
     fn external_service(&self, key: &ServiceKey) -> Result<Service, Rejection> {
         let service = self.active_service(key)?;
         match service.spec.controller {
@@ -126,7 +126,7 @@ impl Applier<'_> {
         }
     }
 
-    /// A service under an EXTERNAL controller deploys nothing itself.
+    /// Rejects a deployment of a service that has an EXTERNAL controller.
     pub(super) fn check_controller(
         &self,
         key: &ServiceKey,
@@ -139,7 +139,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// A task set has no tasks any more, and leaves.
+    /// Removes a task set that has no tasks left.
     pub(super) fn remove_task_set(&mut self, service: &mut Service, id: DeploymentId) {
         if let Some(place) = service.deployments.iter().position(|one| one.id == id) {
             let one = service.deployments.remove(place);
@@ -151,7 +151,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Its creator may still retry with the client token.
+    /// Retains a removed task set, because its creator may still retry with the client token.
     fn remember_task_set(&mut self, service: &ServiceKey, deployment: Deployment) {
         let token = deployment.set.as_ref().and_then(|set| set.token.as_ref());
         let Some(token) = token.map(|token| token.token.clone()) else {
@@ -168,7 +168,7 @@ impl Applier<'_> {
         self.state.past_task_sets.put(key, self.now, past);
     }
 
-    /// The parameters of a task set that is gone, unless it is still there.
+    /// Removes the stored revision of a task set, unless the service still lists the set.
     pub(super) fn forget_parameters(&mut self, service: &Service, id: DeploymentId) {
         if service.deployment(id).is_none() {
             self.state.remove_revision(id);
@@ -176,12 +176,8 @@ impl Applier<'_> {
     }
 }
 
-/// The service wants another number of tasks: so do task sets, as far as their part of it is another.
-pub(super) fn unsettle_where_counts_differ(
-    service: &mut Service,
-    desired_before: u64,
-    now: Millis,
-) {
+/// After a change of the service's desired count, marks each task set whose own count changes as STABILIZING.
+pub(super) fn mark_rescaled_sets(service: &mut Service, desired_before: u64, now: Millis) {
     let desired = service.spec.desired_count;
     for set in service
         .deployments
@@ -194,8 +190,8 @@ pub(super) fn unsettle_where_counts_differ(
     }
 }
 
-/// A task of the set was lost to it.
-pub(super) fn unsettle(service: &mut Service, id: DeploymentId, now: Millis) {
+/// Marks a task set as STABILIZING after it lost a task.
+pub(super) fn mark_stabilizing(service: &mut Service, id: DeploymentId, now: Millis) {
     let mut all = service.deployments.iter_mut();
     let set = all
         .find(|one| one.id == id)

@@ -1,4 +1,4 @@
-//! Tasks: started where the leader placed them, stopped, ended without their agent, and deleted after retention.
+//! Starts tasks where the leader placed them, stops them, ends them when their agent cannot, and deletes them after the retention period.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
@@ -15,7 +15,7 @@ use crate::state::{
     Membership, StopCode, Task, TaskStatus, TokenRecord, WaitingTask,
 };
 
-/// The mistake of [`Bug::HashOrder`].
+/// Reorders the ids nondeterministically, for the seeded bug [`Bug::HashOrder`].
 #[expect(clippy::disallowed_types, reason = "a bug seeded on purpose")]
 fn in_hash_order(ids: &mut Vec<TaskId>) {
     let hashed: std::collections::HashSet<TaskId> = ids.drain(..).collect();
@@ -29,7 +29,7 @@ pub(super) enum Origin {
     Caller,
     /// A service.
     Service,
-    /// It waited for room, and has found some.
+    /// The cluster's queue of tasks that wait for capacity.
     Queue,
 }
 
@@ -90,8 +90,8 @@ impl Applier<'_> {
         })
     }
 
-    /// Checks all before any is started, and returns the instances as they will be. Tasks of one command may share an instance. Only a service may
-    /// start tasks of an INACTIVE definition.
+    /// Validates all tasks before any is started, and returns copies of their instances with the resources reserved. Tasks of one
+    /// command may share an instance. A caller cannot start tasks of an INACTIVE definition, but a service can.
     pub(super) fn check_all(
         &self,
         tasks: &[&NewTask],
@@ -137,7 +137,7 @@ impl Applier<'_> {
         Ok(view)
     }
 
-    /// Whether the id is unused, or belongs to the waiting task that this one places.
+    /// Whether the id is unused, or belongs to the waiting task that `new` places.
     fn is_free_for(&self, new: &NewTask, origin: Origin) -> bool {
         let waiting = self.state.waiting_task(&new.id);
         let is_unknown = self.state.task(&new.id).is_none();
@@ -153,7 +153,7 @@ impl Applier<'_> {
             }
     }
 
-    /// Reserves what one task takes.
+    /// Reserves one task's resources and volumes on its instance.
     pub(super) fn reserve_one(&mut self, new: &NewTask) {
         if let Some(mut instance) = self.state.instance(&new.instance).cloned() {
             reserve(&mut instance, new);
@@ -162,7 +162,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Puts the instances that [`Applier::check_all`] gave: each once, however many tasks it takes.
+    /// Stores the instances that [`Applier::check_all`] returned. Each instance is written once, however many tasks it receives.
     pub(super) fn reserve_all(&mut self, instances: BTreeMap<InstanceId, Instance>) {
         if is_seeded(Bug::NoReservation) {
             return;
@@ -173,8 +173,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Starts a task that was checked, and whose place is reserved. One that waited is as old as it was, and has the
-    /// tags that it has by now.
+    /// Starts a validated task whose resources are reserved. A task that was waiting keeps its creation time and its current tags.
     pub(super) fn start(
         &mut self,
         new: &NewTask,
@@ -219,7 +218,7 @@ impl Applier<'_> {
             .collect();
         Task {
             id: new.id,
-            // One text for all tasks of the instance, where the name is the same.
+            // Share the instance's allocation of the cluster name, if the names are equal.
             cluster: if instance.cluster == new.cluster {
                 &instance.cluster
             } else {
@@ -265,7 +264,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Idempotent, in any status (ECS, StopTask): the first reason stays.
+    /// Requests that a task stop. Like ECS's `StopTask`, this is idempotent in any status, and keeps the first reason.
     pub(super) fn stop_task(
         &mut self,
         id: TaskId,
@@ -275,7 +274,7 @@ impl Applier<'_> {
         let Some(task) = self.state.task(&id) else {
             return self.stop_waiting(id, code, reason);
         };
-        if self.is_out_of_reach(task) {
+        if self.is_unreachable(task) {
             self.end_task(id, code, reason);
         } else if task.desired == DesiredStatus::Running {
             let mut task = task.clone();
@@ -300,11 +299,11 @@ impl Applier<'_> {
 
     pub(super) fn expire_stops(&mut self, tasks: &[TaskId]) -> Result<Reply, Rejection> {
         for id in tasks {
-            let told = self
+            let is_stop_requested = self
                 .state
                 .task(id)
                 .is_some_and(|task| task.must_stop() && task.holds_resources());
-            if told {
+            if is_stop_requested {
                 self.end_task(*id, StopCode::UserInitiated, UNCONFIRMED_REASON);
             }
         }
@@ -329,7 +328,7 @@ impl Applier<'_> {
         Ok(Reply::Done)
     }
 
-    /// Ends a task that its agent can no longer end: containers that never reported an end have none, only the reason.
+    /// Marks a task as STOPPED without its agent. Containers whose end was never reported get the reason, but no exit code.
     pub(super) fn end_task(&mut self, id: TaskId, code: StopCode, reason: &str) {
         let mut task = self
             .state
@@ -358,7 +357,7 @@ impl Applier<'_> {
         self.put_task(task);
     }
 
-    /// The one way into STOPPED: sets the times and gives back what the task held.
+    /// Sets the stop times and releases the task's resources. Every transition to STOPPED goes through this function.
     pub(super) fn mark_stopped(&mut self, task: &mut Task) {
         assert!(
             task.last.may_become(TaskStatus::Stopped),
@@ -387,13 +386,13 @@ impl Applier<'_> {
     }
 }
 
-/// Whether this is what the task waits for.
+/// Whether `task` is still waiting, and `new` has the cluster, definition and provider that it requested.
 fn waits_for(task: &WaitingTask, new: &NewTask) -> bool {
-    let wish = &task.new.wish;
+    let demand = &task.new.wish;
     task.stopped.is_none()
         && task.new.cluster == new.cluster
-        && wish.definition == new.definition
-        && Some(&wish.provider) == new.provider.as_ref()
+        && demand.definition == new.definition
+        && Some(&demand.provider) == new.provider.as_ref()
 }
 
 fn new_container(new: &NewContainer) -> Container {

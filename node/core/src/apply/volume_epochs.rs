@@ -1,4 +1,6 @@
-//! The epochs of sticky volumes, and what a restored state does about copies that are newer than itself.
+//! Assigns epochs to sticky volumes, and handles copies that are newer than a state restored from backup.
+//!
+//! An epoch orders the decisions about which copy of a volume is current. Agents store those decisions on disk as marks.
 
 use std::sync::Arc;
 
@@ -30,7 +32,8 @@ impl Applier<'_> {
             .saturating_add(1)
     }
 
-    /// The epoch of a decision that an operator has asked for. It is at least the time, so it also overrides the marks on machines that are away.
+    /// The epoch of an operator's decision. It is at least the current time in milliseconds, so it also overrides the marks on
+    /// unreachable machines.
     pub(super) fn overriding_epoch(&self, cluster: &ClusterName, name: &str) -> u64 {
         match self.next_epoch(cluster, name) {
             0 => 0,
@@ -38,7 +41,8 @@ impl Applier<'_> {
         }
     }
 
-    /// A copy that is in doubt is not fenced, because lifting the fence would confirm that copy.
+    /// Sets or lifts the fence that marks the current copy as superseded. A copy that is in doubt is not fenced, because lifting
+    /// the fence would confirm that copy.
     pub(super) fn fence(
         &mut self,
         VolumeChange { cluster, name, .. }: &VolumeChange,
@@ -70,7 +74,7 @@ impl Applier<'_> {
         })
     }
 
-    /// Repeats the decision that the marks show, with that decision's own epoch.
+    /// Makes a copy current because the agents' marks show that it was chosen after the backup. It keeps the epoch of that decision.
     pub(super) fn adopt_copy(&mut self, change: &VolumeChange) -> Result<Reply, Rejection> {
         let VolumeChange { cluster, name, .. } = change;
         let found = self

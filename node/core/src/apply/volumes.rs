@@ -1,4 +1,5 @@
-//! Sticky volumes: the first task that mounts one ties it to its instance, until an operator releases it or chooses another copy.
+//! Applies changes to sticky volumes. The first task that mounts a volume ties it to the task's instance (the holder), until an
+//! operator releases the volume or chooses another copy.
 
 use std::collections::BTreeMap;
 
@@ -73,8 +74,8 @@ impl Applier<'_> {
         }
     }
 
-    /// The task runs, so its volumes exist, and its agent has stopped whatever used them before. From now on an agent that does not find one
-    /// must not create it.
+    /// Records that a running task's volumes exist, and that its agent has stopped their previous users. From now on, an agent
+    /// must not recreate such a volume if it is missing.
     pub(super) fn confirm_volumes(&mut self, task: &Task) {
         self.edit_volumes(task, |volume| {
             (volume.has_data, volume.unconfirmed_stop) = (true, None);
@@ -82,7 +83,7 @@ impl Applier<'_> {
         });
     }
 
-    /// The task becomes STOPPED without its agent.
+    /// Records on a task's volumes that the task became STOPPED without its agent's confirmation.
     pub(super) fn note_unconfirmed_stop(&mut self, task: &Task) {
         let index = self.index;
         if self.is_resilient() {
@@ -92,7 +93,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Older versions did not record unconfirmed stops, so any holder that does not report may have one.
+    /// Assumes an unconfirmed stop on every holder that does not report, because older state versions did not record such stops.
     pub(super) fn distrust_unreachable_volumes(&mut self) {
         let is_in_doubt = |one: &&Instance| !one.is_reporting() && !one.sticky_volumes.is_empty();
         let holders: Vec<Instance> = self
@@ -245,7 +246,7 @@ impl Applier<'_> {
         }
     }
 
-    /// The failures of its services were with the other copy.
+    /// Resets the launch backoff of the services that use the volume, because their failures happened with the previous copy.
     pub(super) fn end_backoff(&mut self, change: &VolumeChange) {
         let has_failed = |one: &Deployment| {
             one.failed_at.is_some() && self.sticky_volumes(&one.definition).contains(&change.name)
@@ -266,7 +267,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Whether no other task can start with one of its volumes until it has stopped and a job has gone on.
+    /// Whether a volume of the task is on hold: no other task can start with it until this task has stopped and the volume job has proceeded.
     pub(super) fn has_held_volume(&self, task: &Task) -> bool {
         let is_held = |name| {
             Some(
@@ -339,9 +340,10 @@ impl Applier<'_> {
                 task: *task,
             });
         }
-        // An older agent never confirms a stop, but once it reports again it has received it.
-        let is_told = holder.is_reporting() && !holder.knows_generations();
-        let is_unconfirmed = holder.sticky_volumes[name].unconfirmed_stop.is_some() && !is_told;
+        // An older agent never confirms a stop, but an agent that reports again has received the stop request.
+        let has_received_stop = holder.is_reporting() && !holder.knows_generations();
+        let is_unconfirmed =
+            holder.sticky_volumes[name].unconfirmed_stop.is_some() && !has_received_stop;
         if (is_unconfirmed || !tasks.is_empty()) && !force && !is_seeded(Bug::ReleaseUnchecked) {
             return Err(Rejection::VolumeMayBeInUse {
                 name: name.to_owned(),
@@ -394,7 +396,7 @@ impl Applier<'_> {
         }
         self.retire_copies(cluster, name, &newer);
         let epoch = self.overriding_epoch(cluster, name);
-        // The instance may be one whose task was given up, and that has not been back since.
+        // A task on this instance may have been given up, and the instance may not have reconnected since.
         let (tied_at, index) = (self.now, self.index);
         Ok(self.edit_instance(id, |instance| {
             let volume = StickyVolume {

@@ -1,4 +1,4 @@
-//! Tasks that wait for capacity of their provider: queued, placed, stopped while queued, and deleted after retention.
+//! Queues, places, stops and deletes tasks that wait for capacity from their provider.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use crate::ids::{ClusterName, ServiceKey, TaskId};
 use crate::state::{DefinitionStatus, Queue, StopCode, WAITING_MAX, WaitingStop, WaitingTask};
 
 impl Applier<'_> {
-    /// Whether all of `waiting` may wait, of `service` or in queues, beside `started` tasks.
+    /// Validates new waiting tasks. They must belong to `service`, or be standalone if it is `None`. `started` lists the other
+    /// task ids of the same command.
     pub(super) fn check_waiting(
         &self,
         service: Option<&ServiceKey>,
@@ -42,10 +43,10 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Puts a task that was checked at the end of its cluster's queue.
+    /// Appends a validated task to its cluster's queue.
     pub(super) fn join_queue(&mut self, new: &NewWaiting) {
         let queue = self.state.queue(&new.cluster).cloned();
-        // A new queue counts from the index: no step that was decided for an earlier one fits it.
+        // A new queue's step counter starts at the log index, so that a step planned for an earlier queue is rejected.
         let mut queue = queue.unwrap_or_else(|| Queue {
             cluster: new.cluster.clone(),
             steps: self.index,
@@ -60,7 +61,7 @@ impl Applier<'_> {
         self.state.put_queue(queue);
     }
 
-    /// Puts a task that was checked, at its place in a queue or, if it is of a service, at none.
+    /// Stores a validated waiting task. `number` is its position in the queue, or 0 for a service's task, which is not queued.
     pub(super) fn begin_waiting(&mut self, new: &NewWaiting, number: u64) {
         self.touch(Change::Waiting(new.id));
         self.put_waiting(WaitingTask {
@@ -96,7 +97,7 @@ impl Applier<'_> {
         Ok(Reply::Done)
     }
 
-    /// Idempotent: the first reason stays. Nothing runs yet that would have to end.
+    /// Stops a waiting task immediately, because nothing is running yet. This is idempotent, and keeps the first reason.
     pub(super) fn stop_waiting(
         &mut self,
         id: TaskId,

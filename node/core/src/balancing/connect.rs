@@ -36,15 +36,15 @@ pub enum AppProtocol {
 /// A name and port under which clients reach a port of the service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AliasSpec {
-    /// In lower case.
+    /// The DNS name, in lower case.
     pub name: String,
     /// The port that clients connect to.
     pub port: u16,
-    /// The group of the tasks behind it.
+    /// The name of the group of tasks that serve the alias.
     pub group: String,
-    /// Their protocol.
+    /// The protocol that the tasks speak.
     pub protocol: AppProtocol,
-    /// 0: none.
+    /// The idle timeout, or 0 for no timeout.
     pub idle_timeout_s: u32,
     /// The longest wait for the head of a response; 0: none.
     pub request_timeout_s: u32,
@@ -67,14 +67,14 @@ impl AliasSpec {
 pub struct Alias {
     /// The namespace's name.
     pub namespace: String,
-    /// As the newest revision that has the alias states it.
+    /// The alias's settings, from the newest revision that defines it.
     pub spec: AliasSpec,
     /// The weight of each group.
     pub groups: BTreeMap<String, u16>,
 }
 
 impl Alias {
-    /// Those of all deployments of a service.
+    /// Collects the aliases of all deployments of a service.
     #[must_use]
     pub fn of_service(state: &State, service: &Service) -> Vec<Self> {
         let balancing = |id| state.revision(id).map(|revision| &revision.spec.balancing);

@@ -1,4 +1,4 @@
-//! Load balancing's part of the endpoint table.
+//! Builds the load balancing entries of the endpoint table: targets, ingress instances and Service Connect clients.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -19,9 +19,10 @@ pub struct Target {
     pub address: Ipv4Addr,
     /// The port at that address.
     pub port: u16,
-    /// The replicated verdict.
+    /// Whether the target is healthy according to the replicated state.
     pub is_healthy: bool,
-    /// The description of each checker's failure, or the empty text. A checker reports what differs from this.
+    /// Each checker's recorded vote: a failure description, or an empty string for healthy. A checker reports only results that
+    /// differ from its vote.
     pub votes: BTreeMap<InstanceId, String>,
 }
 
@@ -69,9 +70,9 @@ pub struct IngressInstance {
     pub instance: InstanceId,
     /// Where clients reach it.
     pub address: Option<Ipv4Addr>,
-    /// It votes on the health of targets.
+    /// Whether the instance votes on the health of targets.
     pub is_checker: bool,
-    /// It is ACTIVE, its agent is connected and its proxy runs.
+    /// Whether the instance is ACTIVE, its agent is connected and its proxy runs.
     pub is_available: bool,
     /// The ARNs of the balancers that it cannot serve.
     pub failed_balancers: Vec<String>,

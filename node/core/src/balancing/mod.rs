@@ -21,14 +21,15 @@ pub use traffic::{Route, ShiftPlan, ShiftStep, Traffic, WHOLE};
 pub const INGRESS_ATTRIBUTE: &str = "quorate.ingress";
 /// The agent of an instance with this attribute can run the proxy.
 pub const PROXY_CAPABILITY: &str = "quorate.capability.proxy";
-/// The agent of an instance with this attribute translates stable addresses, and its proxy serves those of internal balancers.
+/// The agent of an instance with this attribute translates stable addresses, and its proxy serves the stable addresses of
+/// internal balancers.
 pub const STABLE_ADDRESS_CAPABILITY: &str = "quorate.capability.stable-addresses";
 
 /// How traffic reaches the tasks of one service revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Balancing {
-    /// Of `loadBalancers`, then of Service Connect and of a stable address.
+    /// The targets for `loadBalancers`, followed by the targets for Service Connect and for a stable address.
     pub targets: Vec<TargetSpec>,
     /// `serviceConnectConfiguration`, if it is enabled.
     pub connect: Option<Connect>,
@@ -39,7 +40,7 @@ pub struct Balancing {
 }
 
 impl Balancing {
-    /// Whether the revision uses none of this.
+    /// Whether the revision uses no load balancing feature.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -12,27 +12,27 @@ use crate::state::{HostPort, Instance, InstanceStatus, State, Task};
 /// What an instance does for load balancers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ProxyRole {
-    /// Nothing.
+    /// The instance serves no load balancer.
     #[default]
     None,
-    /// It serves every listener.
+    /// The instance serves every listener.
     Ingress,
-    /// It also votes on the health of targets.
+    /// The instance serves every listener, and votes on the health of targets.
     Checker,
 }
 
-/// See the module.
+/// The replicated state of one instance's proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proxy {
     /// Assigned by the leader.
     pub role: ProxyRole,
     /// The listeners' ports. Placement gives them to no task.
     pub ports: BTreeSet<HostPort>,
-    /// It has or had a role, and has not reported since that its last connection closed.
+    /// Whether the proxy may have connections: it was given a role, and has not yet reported that its last connection closed.
     pub is_serving: bool,
-    /// Its agent was silent for `lost-after` and has not registered since. No stop waits for it.
+    /// Whether the agent was silent for `lost-after` and has not registered since. Task stops do not wait for a lost proxy.
     pub is_lost: bool,
-    /// It has abstained on some target since it became a checker.
+    /// Whether the proxy has abstained from a health vote since it became a checker.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_abstained: bool,
     /// Its newest report.
@@ -42,11 +42,11 @@ pub struct Proxy {
 /// A proxy's own status report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyStatus {
-    /// It sends no new request to a task whose drain began at or before this log index.
+    /// The proxy sends no new request to a task whose drain began at or before this log index.
     pub drained_through: u64,
     /// The draining tasks to which it still has requests or connections.
     pub busy: BTreeSet<TaskId>,
-    /// By the ARN of a balancer, or under the empty text for all of them.
+    /// Error messages by balancer ARN. The empty key applies to all balancers.
     pub problems: BTreeMap<String, String>,
     /// The floating addresses that it holds.
     pub floating: BTreeSet<Ipv4Addr>,
@@ -115,7 +115,7 @@ impl State {
             .all(|one| !one.may_proxy_to(task) || one.has_drained(task))
     }
 
-    /// The tasks that wait for proxies before they stop, in the order in which they began to.
+    /// The tasks that wait for proxies before they stop, oldest drain first.
     pub fn draining_tasks(&self) -> impl DoubleEndedIterator<Item = &Task> {
         self.index
             .draining

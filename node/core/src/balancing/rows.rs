@@ -24,11 +24,11 @@ pub const LISTENER: &str = Listener::KIND;
 pub const RULE: &str = Rule::KIND;
 /// The kind of a target group.
 pub const GROUP: &str = TargetGroup::KIND;
-/// The kind of a target of `RegisterTargets`. Its id starts with that of its group.
+/// The kind of a target added by `RegisterTargets`. Its id starts with its group's id.
 pub const TARGET: &str = "elasticloadbalancing:target";
 /// The kind of a hosted zone.
 pub const ZONE: &str = HostedZone::KIND;
-/// The kind of its record sets.
+/// The kind of a hosted zone's record set.
 pub const RECORD_SET: &str = RecordSet::KIND;
 /// The kind of a certificate.
 pub const CERTIFICATE: &str = "acm:certificate";
@@ -69,7 +69,7 @@ fn row<'a>(state: &'a State, arn: &str) -> Option<&'a Row> {
     state.table().get(&key(arn)?)
 }
 
-/// Whether a group exists. Those of Service Connect always do.
+/// Whether a group exists. Service Connect groups always exist.
 pub(crate) fn exists(state: &State, group: &str) -> bool {
     key(group).is_none_or(|key| state.table().get(&key).is_some())
 }
@@ -123,7 +123,7 @@ pub(crate) fn listener_ports(state: &State) -> BTreeSet<HostPort> {
     listeners.flat_map(|listener| ports_of(&listener)).collect()
 }
 
-/// Writes a row again with another body and more references. Does nothing if one of those is gone.
+/// Replaces a row's body and adds references. Does nothing if a referenced row no longer exists.
 pub(crate) fn rewrite(
     state: &mut State,
     row: &Row,
@@ -166,7 +166,7 @@ pub(crate) fn forwards(state: &State, rule: &str) -> bool {
     actions.is_some_and(|actions| !elbv2::forwarded(&actions).is_empty())
 }
 
-/// Makes a rule or listener forward `share` thousandths to `group`, and the rest to `other`. One that does not forward is left alone.
+/// Makes a rule or listener forward `share` thousandths to `group`, and the rest to `other`. Does nothing if its action is not `forward`.
 pub(crate) fn set_weights(state: &mut State, rule: &str, (group, other): (&str, &str), share: u16) {
     let Some((row, mut actions)) =
         row(state, rule).and_then(|row| Some((row.clone(), actions_of(row)?)))

@@ -19,12 +19,12 @@ pub struct TargetSpec {
     pub container: String,
     /// The port in the container.
     pub container_port: u16,
-    /// That of the port mapping.
+    /// The protocol of the port mapping.
     pub protocol: Protocol,
     /// `advancedConfiguration`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<Route>,
-    /// Its health only decides where traffic goes. Nothing has to listen there.
+    /// Whether the target's health affects only routing, and not the task's health. Nothing has to listen on an optional target's port.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_optional: bool,
 }
@@ -50,7 +50,7 @@ impl TargetSpec {
     }
 }
 
-/// One membership of a task.
+/// A task's membership in one target group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskTarget {
     /// The registration, without the route.
@@ -76,7 +76,7 @@ impl TaskTarget {
 pub struct CheckFailure {
     /// ELB's reason code, such as `Target.Timeout`.
     pub reason: String,
-    /// The same for people.
+    /// A human-readable description of the failure.
     pub description: String,
     /// The checker does not reach the target's machine. That says nothing about the target, so the checker abstains.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -139,7 +139,7 @@ impl TargetHealth {
 /// The time between a task leaving its target groups and the stop being sent to its agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// The log index at which it left them.
+    /// The log index at which the task left its target groups.
     pub index: u64,
     /// After this the stop no longer waits for a proxy that is connected but does not confirm.
     pub deadline: Millis,
@@ -148,13 +148,13 @@ pub struct Drain {
 }
 
 impl Task {
-    /// Whether it has left its target groups, and proxies may still be using it.
+    /// Whether the task has left its target groups, but proxies may still be using it.
     #[must_use]
     pub fn is_draining(&self) -> bool {
         self.holds_resources() && self.drain.is_some_and(|drain| drain.released_at.is_none())
     }
 
-    /// Whether its agent is to stop it.
+    /// Whether the agent must stop the task now.
     #[must_use]
     pub fn must_stop(&self) -> bool {
         self.desired == DesiredStatus::Stopped && !self.is_draining()
@@ -179,7 +179,7 @@ impl Task {
             .filter_map(|one| Some((one.spec.group.as_str(), one.health.as_ref()?)))
     }
 
-    /// Those of them that decide whether it is healthy.
+    /// The target groups that determine the task's health, each with the task's health in that group.
     pub fn required_healths(&self) -> impl Iterator<Item = (&str, &TargetHealth)> {
         self.targets
             .iter()
@@ -187,7 +187,7 @@ impl Task {
             .filter_map(|one| Some((one.spec.group.as_str(), one.health.as_ref()?)))
     }
 
-    /// The first of these in which it is unhealthy.
+    /// The first required target group in which the task is unhealthy.
     #[must_use]
     pub fn unhealthy_target(&self) -> Option<(&str, &TargetHealth)> {
         self.required_healths()

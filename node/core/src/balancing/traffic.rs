@@ -15,7 +15,7 @@ const PROPAGATION_MS: u64 = 1000;
 /// The rules whose weights a deployment changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The other one of the two target groups.
+    /// The target group that receives the rest of the traffic.
     pub other_group: String,
     /// The ARN of the production rule or listener.
     pub production: String,
@@ -30,7 +30,7 @@ pub struct ShiftPlan {
     pub shares: Vec<u16>,
     /// The wait between two shifts.
     pub step_bake_ms: u64,
-    /// The wait after the last, while a rollback is still one step.
+    /// The wait after the last shift, during which a rollback still takes a single step.
     pub bake_ms: u64,
 }
 

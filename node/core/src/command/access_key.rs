@@ -4,20 +4,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::{KeyStatus, Sealed};
 
-/// CreateAccessKey, with id and secret drawn.
+/// The parameters of CreateAccessKey, with the id and the secret already generated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewAccessKey {
     /// `AKIA` and sixteen letters and digits.
     pub id: String,
     /// The user it belongs to.
     pub user: String,
-    /// Its secret half.
+    /// The encrypted secret access key.
     pub secret: Sealed,
     /// The ARN of its creator; empty for a deployment's first key.
     pub by: String,
-    /// Only where there is no other key: the first of a deployment.
+    /// Whether this must be the installation's first key. If so, it is rejected when any key exists.
     pub is_first: bool,
-    /// It has only the rights of its user's IAM row. Otherwise it is an administrator's as long as there is no such row.
+    /// Whether the key has only the permissions of its user's IAM row. If `false`, the key has administrator rights while no such row exists.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_limited: bool,
 }
@@ -25,22 +25,22 @@ pub struct NewAccessKey {
 /// UpdateAccessKey.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKeyUpdate {
-    /// Which.
+    /// The access key id.
     pub id: String,
-    /// What becomes of it.
+    /// The new status.
     pub status: KeyStatus,
-    /// ARN of who wants it.
+    /// The caller's ARN.
     pub by: String,
-    /// Refused where no other key is Active afterwards.
+    /// Whether to reject the change if no Active key would remain.
     pub keeps_one: bool,
 }
 
 /// DeleteAccessKey.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKeyDeletion {
-    /// Which.
+    /// The access key id.
     pub id: String,
-    /// Refused where no other key is Active afterwards.
+    /// Whether to reject the deletion if no Active key would remain.
     pub keeps_one: bool,
 }
 
@@ -53,7 +53,7 @@ pub enum AccessKeyRejection {
     /// The id is taken.
     #[error("access key {0} exists")]
     Exists(String),
-    /// The first key of a deployment that has some.
+    /// A first key was requested, but keys already exist.
     #[error("there are access keys already")]
     NotFirst,
     /// IAM's limit of two keys a user.
@@ -62,12 +62,12 @@ pub enum AccessKeyRejection {
     /// No usable key would remain.
     #[error("access key {0} is the last one that is Active")]
     Last(String),
-    /// The leader's key file is not the one that the others were sealed with.
+    /// The leader's key file differs from the file that encrypted the existing keys.
     #[error("access keys are sealed with key file {known}, not {other}")]
     OtherKeyFile {
         /// Fingerprint of the deployment's key file.
         known: String,
-        /// Fingerprint of the leader's.
+        /// Fingerprint of the leader's key file.
         other: String,
     },
 }

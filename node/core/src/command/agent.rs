@@ -16,19 +16,19 @@ use crate::time::Millis;
 /// An agent's registration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewInstance {
-    /// The id it has, or the one it gets if it is new.
+    /// The id of a returning instance, or the id to assign to a new instance.
     pub id: InstanceId,
     /// Whether the agent says that it has been registered under `id` before.
     pub returning: bool,
     /// Its cluster.
     pub cluster: ClusterName,
-    /// Made once by the agent; a repeated first registration finds its instance by it.
+    /// An idempotency token that the agent generates once. A retried first registration finds its instance by this token.
     pub token: String,
-    /// This connection.
+    /// The id of the agent's connection.
     pub session: SessionId,
     /// The node it is connected to.
     pub node: NodeId,
-    /// What it has.
+    /// The resources that the instance registers.
     pub resources: Resources,
     /// Where dynamic host ports are taken from.
     pub dynamic_ports: PortRange,
@@ -36,11 +36,11 @@ pub struct NewInstance {
     pub attributes: BTreeMap<String, String>,
     /// Its tags.
     pub tags: Tags,
-    /// Of agent and engine.
+    /// The versions of the agent and the container engine.
     pub version: InstanceVersion,
     /// Its host's name.
     pub hostname: String,
-    /// Whether it has an agent that receives assignments. One that was registered through the API has none.
+    /// Whether an agent receives the instance's assignments. An instance registered through the API has no agent.
     #[serde(default = "yes")]
     pub connected: bool,
     /// Set if it joins the task network.
@@ -48,29 +48,29 @@ pub struct NewInstance {
     pub network: Option<NetworkOffer>,
 }
 
-/// Entries of before there was any other way.
+/// The default of `connected`: log entries without that field always came from an agent.
 const fn yes() -> bool {
     true
 }
 
-/// What an agent saw of a task.
+/// An agent's report on a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskObserved {
-    /// Which.
+    /// The task.
     pub task: TaskId,
     /// PENDING, RUNNING or STOPPED.
     pub status: TaskStatus,
     /// Its containers.
     pub containers: Vec<ContainerObserved>,
-    /// First image pull began.
+    /// When the first image pull began.
     pub pull_started_at: Option<Millis>,
-    /// Last image pull ended.
+    /// When the last image pull ended.
     pub pull_stopped_at: Option<Millis>,
-    /// Its containers ended.
+    /// When the containers stopped.
     pub execution_stopped_at: Option<Millis>,
     /// Why it ended, where the agent knows.
     pub stop_code: Option<StopCode>,
-    /// The same for people; empty if there is nothing to say.
+    /// The human-readable stop reason, or an empty string.
     pub reason: String,
     /// The agent has seen it run after `healthy-after` had passed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -78,7 +78,7 @@ pub struct TaskObserved {
 }
 
 impl TaskObserved {
-    /// The status alone: nothing is said of containers, times or reasons.
+    /// Builds a report with only a status, and no containers, times or reasons.
     #[must_use]
     pub const fn of(task: TaskId, status: TaskStatus) -> Self {
         Self {
@@ -95,7 +95,7 @@ impl TaskObserved {
     }
 }
 
-/// What an agent saw of a container.
+/// An agent's report on a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerObserved {
     /// Its name in the definition.
@@ -104,18 +104,18 @@ pub struct ContainerObserved {
     pub status: ContainerStatus,
     /// The engine's id for it; empty before it exists.
     pub runtime_id: String,
-    /// How its process ended.
+    /// The exit code.
     pub exit_code: Option<i32>,
-    /// Why, where there is more to say.
+    /// Details on why the container stopped, or an empty string.
     pub reason: String,
     /// Digest of the image used; empty if unknown.
     pub image_digest: String,
-    /// Where its ports really are; empty: where the control plane said.
+    /// The actual port bindings. If empty, the bindings that the control plane assigned apply.
     pub bindings: Vec<PortBinding>,
-    /// What its health check says; absent where there is nothing to say.
+    /// The result of the health check, if there is a result to report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// What it printed last, where it did not end with 0.
+    /// The container's last output, if it did not exit with 0.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_output: String,
 }

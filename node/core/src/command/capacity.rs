@@ -14,9 +14,9 @@ use crate::time::Millis;
 pub struct NewProvider {
     /// Its name.
     pub name: ProviderName,
-    /// As its author wrote it, without name and tags.
+    /// The request, verbatim, without the name and the tags.
     pub document: Document,
-    /// The same, parsed by the leader.
+    /// The document as parsed by the leader.
     pub spec: ProviderSpec,
     /// Its tags.
     pub tags: Tags,
@@ -25,13 +25,13 @@ pub struct NewProvider {
 /// A task that waits for room with its capacity provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewWaiting {
-    /// Minted by the leader; the task keeps it when it is placed.
+    /// The id, which the leader generates. The task keeps it when it is placed.
     pub id: TaskId,
     /// Its cluster.
     pub cluster: ClusterName,
-    /// What it waits for.
+    /// The task's placement requirements.
     pub wish: TaskDemand,
-    /// What it will take from its instance; no ports yet.
+    /// The resources that the task will reserve. Ports are not assigned yet.
     pub reserved: Reservation,
     /// Its containers, in the definition's order; no bindings yet.
     pub containers: Vec<NewContainer>,
@@ -39,25 +39,25 @@ pub struct NewWaiting {
     pub started_by: String,
     /// Its tags.
     pub tags: Tags,
-    /// How long its containers may take from SIGTERM to the end.
+    /// How long the containers may take to exit after SIGTERM.
     pub stop_timeout_ms: u64,
     /// enableExecuteCommand.
     pub enable_execute_command: bool,
-    /// The service that it is of, which places it itself; others stand in their cluster's queue.
+    /// The task's service, which places the task itself. A task without a service waits in its cluster's queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Membership>,
 }
 
 impl NewWaiting {
-    /// The task that was placed is this one.
-    pub(crate) fn lend_ids(&self, placed: &mut NewTask) {
+    /// Copies this waiting task's task id and container ids to the task that was placed for it.
+    pub(crate) fn copy_ids_to(&self, placed: &mut NewTask) {
         placed.id = self.id;
         for (container, known) in placed.containers.iter_mut().zip(&self.containers) {
             container.id = known.id;
         }
     }
 
-    /// The service that it is of, if it is of one.
+    /// The key of the task's service, if any.
     #[must_use]
     pub fn service_key(&self) -> Option<ServiceKey> {
         let member = self.service.as_ref()?;
@@ -68,14 +68,14 @@ impl NewWaiting {
     }
 }
 
-/// The inputs that decide where a waiting task can go. Tasks with equal ones wait for the same capacity.
+/// The inputs that decide where a waiting task can go. Tasks with equal demands wait for the same capacity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskDemand {
-    /// What it runs.
+    /// The task definition.
     pub definition: DefinitionId,
-    /// Whose instances.
+    /// The capacity provider whose instances may run the task.
     pub provider: ProviderName,
-    /// `family:NAME` unless the caller gave another.
+    /// The task group, which defaults to `family:NAME`.
     pub group: String,
     /// TaskOverride, verbatim.
     pub overrides: Document,
@@ -91,14 +91,14 @@ pub struct TaskDemand {
 /// The result of one pass over a cluster's waiting tasks. Applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStep {
-    /// Whose.
+    /// The cluster.
     pub cluster: ClusterName,
-    /// Steps before this one; another count and it is refused: no decision is carried out twice.
+    /// The queue's step count at planning time. The step is rejected if the count differs, so no decision is applied twice.
     pub seen_steps: u64,
-    /// Changes seen; others have come meanwhile, and it is looked again at once.
+    /// The queue's change count at planning time. If the count differs, the queue is reconciled again immediately.
     pub seen_changes: u64,
-    /// Tasks that found room, placed, under the ids that they waited with.
+    /// The placed tasks, which keep the ids that they had while waiting.
     pub tasks: Vec<NewTask>,
-    /// When to look again, if nothing changes before.
+    /// When to reconcile the queue again, if nothing changes earlier.
     pub look_at: Millis,
 }

@@ -8,70 +8,71 @@ use crate::state::Invitation;
 /// A change of one node's record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeChange {
-    /// A node may come that was never there.
+    /// Allows a new node to join.
     Invite {
         /// Its id, which no other node ever had.
         node: NodeId,
-        /// On which terms.
+        /// The invitation's token hash and expiry.
         invitation: Invitation,
     },
-    /// An invited node comes. Coming twice with the same disk is coming once.
+    /// Admits an invited node. This is idempotent for the same disk.
     Join(Joining),
-    /// It is to vote also where that makes the number of voters even.
+    /// Makes the node a voter, even if the number of voters becomes even.
     Promote {
-        /// Which.
+        /// The node.
         node: NodeId,
     },
-    /// It leaves, and never comes back under its id.
+    /// Removes the node permanently. Its id is never reused.
     Remove {
-        /// Which; one that never made itself known may leave too.
+        /// The node to remove. It need not have a record yet.
         node: NodeId,
     },
 }
 
-/// A node that comes by an invitation.
+/// An invited node's request to join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joining {
-    /// Which.
+    /// The node.
     pub node: NodeId,
-    /// SHA-256 of what it showed.
+    /// SHA-256 of the join token that the node presented.
     pub token_hash: [u8; 32],
     /// The disk it will vote with.
     pub store: StoreId,
-    /// host:port for nodes and agents.
+    /// The `host:port` that other nodes and agents connect to.
     pub peer_address: String,
-    /// host:port for people.
+    /// The `host:port` of the API.
     pub api_address: String,
-    /// Version of its program.
+    /// The node's release version.
     pub version: String,
 }
 
 /// Rejections of commands for nodes, with their remedies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NodeRejection {
-    /// The id was given before.
-    #[error("node id {0} has been given before; try again")]
+    /// The id is already assigned.
+    #[error("node id {0} is already assigned; try again")]
     Known(NodeId),
-    /// It has no invitation.
-    #[error("node {0} was never invited; run at a member: quorate node join")]
+    /// The node has no invitation.
+    #[error("node {0} was never invited; run `quorate node join` on an existing node")]
     NotInvited(NodeId),
-    /// What it showed is not what it was given.
+    /// The token does not match the invitation.
     #[error(
-        "the token of node {0} is not the one it was given; copy the whole line that quorate node join printed"
+        "the token of node {0} does not match its invitation; copy the whole line that `quorate node join` printed"
     )]
     WrongToken(NodeId),
-    /// It comes too late.
-    #[error("the token of node {0} has expired; make a new one at a member: quorate node join")]
-    Expired(NodeId),
-    /// It came before, with another disk.
+    /// The invitation has expired.
     #[error(
-        "the token of node {0} was used by another machine or disk; make a new one at a member: quorate node join"
+        "the token of node {0} has expired; run `quorate node join` on an existing node to get a new token"
+    )]
+    Expired(NodeId),
+    /// The node already joined with a different disk.
+    #[error(
+        "the token of node {0} was used by another machine or disk; run `quorate node join` on an existing node to get a new token"
     )]
     Used(NodeId),
-    /// It left.
+    /// The node was removed.
     #[error(
-        "node {0} was removed from the cluster, and its id is not given again. Set its data directory aside; to come back as a new node, run at \
-         a member: quorate node join"
+        "node {0} was removed from the cluster, and its id cannot be reused. To add the machine as a new node, move its data directory aside and run `quorate node join` on an existing node"
     )]
     Removed(NodeId),
 }

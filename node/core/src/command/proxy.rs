@@ -11,30 +11,30 @@ use crate::state::HostPort;
 /// The leader's decision about one instance's proxy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyAssignment {
-    /// Whose.
+    /// The container instance.
     pub instance: InstanceId,
-    /// The session that it was decided on.
+    /// The instance's session when the leader decided.
     pub session: SessionId,
     /// Its role from now on.
     pub role: ProxyRole,
     /// The ports to reserve.
     pub ports: BTreeSet<HostPort>,
-    /// Whether stops no longer wait for it.
+    /// Whether the proxy is lost, so that task stops no longer wait for it.
     pub is_lost: bool,
 }
 
 /// A change in what a proxy reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyReport {
-    /// Whose.
+    /// The container instance.
     pub instance: InstanceId,
     /// The session that carried it.
     pub session: SessionId,
-    /// Replaces the last one.
+    /// The new status, which replaces the previous status.
     pub status: ProxyStatus,
-    /// It has no role and no connection from a time when it had one.
+    /// Whether the proxy has no role and no remaining connections.
     pub is_idle: bool,
-    /// They count only if it is a checker.
+    /// Health check results. They are ignored unless the proxy is a checker.
     pub verdicts: Vec<Verdict>,
 }
 

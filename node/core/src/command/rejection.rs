@@ -10,7 +10,7 @@ use crate::ids::{
 use crate::table::TransactionError;
 use crate::version::Outdated;
 
-/// A refusal; the same on all replicas. Nothing was changed.
+/// Why a command was rejected. Every replica reaches the same rejection, and the command changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// No such cluster.
@@ -31,7 +31,7 @@ pub enum Rejection {
     /// The revision was deregistered.
     #[error("task definition {0} is INACTIVE")]
     DefinitionInactive(DefinitionId),
-    /// TagResource and UntagResource of what is not there.
+    /// The resource to tag or untag does not exist.
     #[error("{0} does not exist")]
     TaggedNotFound(Tagged),
     /// TagResource beyond ECS's fifty tags of a resource.
@@ -40,10 +40,10 @@ pub enum Rejection {
     /// The token was used with other parameters.
     #[error("the client token was used with other parameters")]
     TokenConflict {
-        /// What it started.
+        /// The tasks that the token's first use started.
         tasks: Vec<TaskId>,
     },
-    /// The state moved since the placement was decided; look again.
+    /// The state changed after the placement was decided. The leader must plan again.
     #[error("task {task} does not fit on {instance} any more")]
     NoLongerFits {
         /// The task.
@@ -58,7 +58,9 @@ pub enum Rejection {
     #[error("container instance {0} does not exist")]
     InstanceNotFound(InstanceId),
     /// RegisterContainerInstance of an instance whose own agent is connected.
-    #[error("container instance {0} has an agent that registers it")]
+    #[error(
+        "container instance {0} has a connected agent, so it cannot be registered through the API"
+    )]
     InstanceHasAgent(InstanceId),
     /// The instance was deregistered.
     #[error("container instance {0} is INACTIVE")]
@@ -69,10 +71,10 @@ pub enum Rejection {
     /// PutAttributes beyond ECS's ten custom attributes of an instance.
     #[error("container instance {0} has too many custom attributes")]
     TooManyAttributes(InstanceId),
-    /// The agent was moved to another cluster: an instance belongs to one for life.
+    /// The agent registered with a different cluster, but an instance can never change clusters.
     #[error("container instance {instance} belongs to cluster {cluster}")]
     InstanceElsewhere {
-        /// Which.
+        /// The container instance.
         instance: InstanceId,
         /// Where it belongs.
         cluster: ClusterName,
@@ -80,13 +82,13 @@ pub enum Rejection {
     /// A newer session of the instance exists.
     #[error("a newer session of container instance {0} exists")]
     StaleSession(InstanceId),
-    /// An image may have got a user since its expiry was decided.
+    /// Something may have started using an image since its expiry was decided.
     #[error("an expired image may be in use")]
     ImageInUse,
     /// The node voted with another disk before.
     #[error("node {node} is known with another store, {known}")]
     NodeHasOtherStore {
-        /// Which.
+        /// The node.
         node: NodeId,
         /// The store it is known with.
         known: StoreId,
@@ -104,16 +106,16 @@ pub enum Rejection {
     #[error("service {0} is not ACTIVE")]
     ServiceNotActive(ServiceKey),
     /// CreateService under a name that another service has.
-    #[error("service {0} exists, made by another request")]
+    #[error("service {0} already exists and was created with different parameters")]
     ServiceExists(ServiceKey),
     /// CreateService under the name of a service whose tasks are ending.
     #[error("service {0} is still DRAINING")]
     ServiceDraining(ServiceKey),
-    /// DeleteService without force while it wants tasks.
+    /// DeleteService without force while the desired count is above 0.
     #[error("service {0} is scaled above 0")]
     ServiceScaled(ServiceKey),
-    /// The service moved since the decision; look again.
-    #[error("service {0} has changed meanwhile")]
+    /// The service changed after the decision was made. The leader must plan again.
+    #[error("service {0} was changed concurrently; try again")]
     ServiceMoved(ServiceKey),
     /// No such service deployment.
     #[error("service deployment {0} does not exist")]
@@ -121,7 +123,7 @@ pub enum Rejection {
     /// The service deployment does not wait at that pause.
     #[error("service deployment {deployment} does not wait at {hook}")]
     NotPaused {
-        /// Which.
+        /// The deployment.
         deployment: DeploymentId,
         /// The pause that was named.
         hook: String,
@@ -129,39 +131,39 @@ pub enum Rejection {
     /// The service deployment has ended, or is ending.
     #[error("service deployment {0} is not in progress")]
     DeploymentEnded(DeploymentId),
-    /// CreateCapacityProvider under a name that another has.
+    /// A capacity provider with this name already exists.
     #[error("capacity provider {0} exists")]
     ProviderExists(ProviderName),
     /// No such capacity provider, or it was deleted.
     #[error("capacity provider {0} does not exist")]
     ProviderNotFound(ProviderName),
-    /// CreateCapacityProvider with the Auto Scaling group of another.
+    /// The Auto Scaling group already belongs to the named provider.
     #[error("capacity provider {0} has that Auto Scaling group")]
     GroupTaken(ProviderName),
     /// DeleteCapacityProvider while a cluster has it.
     #[error("capacity provider {provider} is attached to cluster {cluster}")]
     ProviderAttached {
-        /// Which.
+        /// The capacity provider.
         provider: ProviderName,
-        /// One that has it.
+        /// A cluster that the provider is attached to.
         cluster: ClusterName,
     },
-    /// Something is to run on a capacity provider that its cluster has not.
+    /// A task or strategy names a capacity provider that is not attached to its cluster.
     #[error("capacity provider {provider} is not attached to cluster {cluster}")]
     ProviderNotAttached {
-        /// Which.
+        /// The capacity provider.
         provider: ProviderName,
         /// The cluster.
         cluster: ClusterName,
     },
-    /// PutClusterCapacityProviders without one that tasks or services use.
+    /// PutClusterCapacityProviders omits a provider that tasks or services use.
     #[error("capacity provider {0} is in use")]
     ProviderInUse(ProviderName),
-    /// More tasks would wait for room than ECS lets wait in a cluster.
+    /// The cluster would exceed ECS's limit on tasks that wait for capacity.
     #[error("too many tasks wait for capacity in cluster {0}")]
     TooManyWaiting(ClusterName),
-    /// The tasks that wait in a cluster are not any more what they were; look again.
-    #[error("the waiting tasks of cluster {0} have changed meanwhile")]
+    /// The cluster's queue changed after the decision was made. The leader must plan again.
+    #[error("the waiting tasks of cluster {0} were changed concurrently; try again")]
     QueueMoved(ClusterName),
     /// ReleaseVolume of a volume that is tied to no instance.
     #[error("volume {0} is not tied to a container instance")]
@@ -188,16 +190,16 @@ pub enum Rejection {
     /// The current copy of a volume cannot be deleted.
     #[error("that is the current copy of volume {0}")]
     VolumeCopyIsCurrent(String),
-    /// A transaction on the generic table does not fit.
+    /// A transaction on the generic table was rejected.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
-    /// Because of task sets.
+    /// A rule for task sets was violated.
     #[error(transparent)]
     TaskSet(#[from] TaskSetRejection),
-    /// Because of access keys.
+    /// A command for access keys was rejected.
     #[error(transparent)]
     AccessKey(#[from] AccessKeyRejection),
-    /// Because of the control plane's own nodes.
+    /// A command for control plane nodes was rejected.
     #[error(transparent)]
     Node(#[from] NodeRejection),
 }

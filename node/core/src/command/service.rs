@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{NewTask, NewWaiting};
 use crate::documents::{Document, RevisionSpec, ServiceSpec, Stage, Tags};
 use crate::ids::{DeploymentId, InstanceId, ServiceKey, TaskId};
-use crate::state::{Crowd, Moving, Stability, Topic};
+use crate::state::{Moving, RebalanceNeed, Stability, Topic};
 use crate::time::Millis;
 
 /// CreateService.
@@ -13,19 +13,19 @@ use crate::time::Millis;
 pub struct NewService {
     /// Its cluster and name.
     pub key: ServiceKey,
-    /// What its author wrote of the service as a whole, verbatim.
+    /// The request's service-level parameters, verbatim.
     pub document: Document,
-    /// The same, parsed by the leader.
+    /// The document as parsed by the leader.
     pub spec: ServiceSpec,
     /// Its first deployment; none under an EXTERNAL controller.
     pub deploy: Option<NewDeployment>,
     /// Its tags.
     pub tags: Tags,
-    /// ARN of who made it.
+    /// The ARN of the principal that made it.
     pub created_by: String,
-    /// SHA-256 of the request's parameters: the same service again is no error.
+    /// SHA-256 of the request's parameters. Repeating an identical request succeeds.
     pub fingerprint: [u8; 32],
-    /// The client's token, where it gave one.
+    /// The client's idempotency token, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
 }
@@ -33,74 +33,74 @@ pub struct NewService {
 /// A deployment, and the revision that it brings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewDeployment {
-    /// Minted by the leader.
+    /// The id, which the leader generates.
     pub id: DeploymentId,
-    /// What its author wrote of the revision, verbatim.
+    /// The request's revision-level parameters, verbatim.
     pub document: Document,
-    /// The same, parsed by the leader.
+    /// The document as parsed by the leader.
     pub spec: RevisionSpec,
 }
 
 /// UpdateService.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceUpdate {
-    /// Which.
+    /// The service.
     pub key: ServiceKey,
-    /// The service's count of updates that this one builds on; another one and it is refused.
+    /// The service's update count that this update is based on. The update is rejected if the count differs.
     pub seen_updates: u64,
-    /// The service's document with the update worked in.
+    /// The service's complete document after the update.
     pub document: Document,
-    /// The same, parsed by the leader.
+    /// The document as parsed by the leader.
     pub spec: ServiceSpec,
-    /// What it deploys, if it does.
+    /// The deployment that the update starts, if any.
     pub deploy: Option<NewDeployment>,
 }
 
 /// The scheduler's decision about a service in one pass. Applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceStep {
-    /// Which.
+    /// The service.
     pub key: ServiceKey,
-    /// The service's steps when this was decided; another count and it is refused: no decision is carried out twice.
+    /// The service's step count at planning time. The step is rejected if the count differs, so no decision is applied twice.
     pub seen_steps: u64,
-    /// The mark of the last step that was carried out then. A step is decided behind others that may never be carried out: counts alone
-    /// could come to the same another way.
+    /// The `mark` of the service's latest step at planning time. A step is planned on top of proposed steps that may never be
+    /// applied, and a different sequence of steps could reach the same count.
     #[serde(default)]
     pub seen_mark: u64,
-    /// Its own mark, unlike any other's.
+    /// A value that uniquely identifies this step.
     #[serde(default)]
     pub mark: u64,
-    /// Its changes; others have come meanwhile, and it is looked at again at once.
+    /// The service's change count at planning time. If the count differs, the service is reconciled again immediately.
     pub seen_changes: u64,
-    /// Its losses; with more, nothing is stopped, and the step is refused.
+    /// The service's count of lost tasks at planning time. A step that stops tasks is rejected if the count has risen.
     pub seen_losses: u64,
-    /// Instances whose loss was decided together with this. A loss may be refused, because the agent came back: while tasks of the
-    /// service are still there, so is this.
+    /// Instances that the same pass declared lost. A loss is rejected if the agent has returned. This step is then rejected too,
+    /// as long as the service has tasks on that instance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<InstanceId>,
-    /// Tasks to start, placed. One that waited keeps its id.
+    /// The placed tasks to start. A task that was waiting keeps its id.
     pub start: Vec<ServiceStart>,
-    /// Tasks to stop, also such that wait.
+    /// The tasks to stop, which may include waiting tasks.
     pub stop: Vec<ServiceStop>,
     /// Tasks that begin to wait, because their capacity provider is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wait: Vec<NewWaiting>,
-    /// What becomes of its deployments, in this order.
+    /// The transitions of the service and its deployments, applied in order.
     pub turns: Vec<Transition>,
     /// Its service events.
     pub events: Vec<NewEvent>,
     /// Topics whose cause is gone, so that their next event is not suppressed as a repeat.
     pub settled: Vec<Topic>,
-    /// The same of its task sets.
+    /// Topics whose cause is gone, for individual task sets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settled_of: Vec<(DeploymentId, Topic)>,
-    /// When to look again; `None`: when something changes.
+    /// When to reconcile the service again. `None` means only after a change.
     pub look_at: Option<Millis>,
     /// Whether a task found no room.
     pub wants_room: bool,
-    /// What instance would let it spread its tasks better.
+    /// The kind of new instance that would let the service spread its tasks more evenly.
     #[serde(default)]
-    pub crowd: Crowd,
+    pub crowd: RebalanceNeed,
     /// The `healthy-after` setting for the tasks that it starts; `None`: ECS's 40 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy_after_ms: Option<u64>,
@@ -112,98 +112,98 @@ pub struct ServiceStep {
 /// A task that a service starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceStart {
-    /// The deployment it is of.
+    /// The deployment that the task belongs to.
     pub deployment: DeploymentId,
-    /// The task, placed.
+    /// The placed task.
     pub task: NewTask,
 }
 
 /// A task that its service stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceStop {
-    /// Which.
+    /// The task.
     pub task: TaskId,
-    /// Why, for people.
+    /// The human-readable reason.
     pub reason: String,
     /// Whether it failed its health checks, which counts against its deployment.
     pub is_failure: bool,
 }
 
-/// What becomes of a deployment.
+/// A state change of a service or one of its deployments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transition {
-    /// A DAEMON service wants this many tasks now.
+    /// Sets the desired count of a DAEMON service.
     Want(u64),
     /// A task became healthy: failures are counted from zero again.
     Recover(DeploymentId),
-    /// All tasks are of this one, and healthy.
+    /// Completes the deployment: all of the service's tasks belong to it and are healthy.
     Complete(DeploymentId),
-    /// It starts no more tasks.
+    /// Fails the deployment, which then starts no more tasks.
     Fail {
-        /// Which.
+        /// The deployment.
         deployment: DeploymentId,
-        /// Why, for people.
+        /// The human-readable reason.
         reason: String,
-        /// Whether the circuit breaker says so.
+        /// Whether the circuit breaker tripped.
         tripped: bool,
     },
-    /// An earlier one becomes PRIMARY again.
+    /// Rolls back: an earlier deployment becomes PRIMARY again.
     RollBack {
-        /// Which failed.
+        /// The deployment that failed.
         from: DeploymentId,
-        /// Which comes back.
+        /// The deployment to roll back to.
         to: DeploymentId,
-        /// Why the one failed, for people.
+        /// The human-readable reason shown on the failed deployment.
         reason: String,
-        /// Why the other comes back, for people.
+        /// The human-readable reason shown on the restored deployment.
         back_reason: String,
     },
-    /// It waits at the service's hooks for this stage.
+    /// Pauses the deployment at the service's hooks for a stage.
     Pause {
-        /// Which.
+        /// The deployment.
         deployment: DeploymentId,
-        /// Where it has come to.
+        /// The stage that the deployment has reached.
         stage: Stage,
     },
-    /// No decision arrived in time, so its pauses end.
+    /// Ends the deployment's pauses whose timeout has passed.
     TimeOut(DeploymentId),
     /// A traffic shift takes its next step.
     Shift {
-        /// Green.
+        /// The green (new) deployment.
         deployment: DeploymentId,
         /// The position of the step.
         position: u16,
     },
-    /// A task is started to replace another that is not spread as well.
+    /// Begins a rebalancing move: a new task replaces a task in a more crowded location.
     Move(Moving),
     /// The move under way is over.
     EndMove,
-    /// A task set is as it should be, or is not any more.
+    /// Changes a task set's stability status.
     Stabilize {
-        /// Which.
+        /// The deployment.
         set: DeploymentId,
         /// Its new stability.
         stability: Stability,
     },
-    /// It has no tasks any more and leaves `deployments[]`, or `taskSets[]`.
+    /// Removes a deployment that has no tasks left from `deployments[]` or `taskSets[]`.
     Retire(DeploymentId),
     /// The service was deleted and has no tasks any more.
     End,
 }
 
-/// Something to be said.
+/// A service event to record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewEvent {
-    /// What about, where it is not to be repeated.
+    /// The topic by which repeats are suppressed, if any.
     pub topic: Option<Topic>,
-    /// Of which task set; `None`: of the service as a whole.
+    /// The task set that the event concerns, or `None` for the whole service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<DeploymentId>,
     /// ECS's text.
     pub message: String,
 }
 
-/// The task of a lifecycle hook, placed.
+/// The placed task of a lifecycle hook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookStart {
     /// The deployment that waits for it.

@@ -1,11 +1,11 @@
-//! Which version of the state brought which command.
+//! Maps each command to the state version that introduced it.
 
 use super::{Command, NewDeployment, VolumeAction};
 use crate::documents::{PauseHook, ServiceSpec, Stage};
 use crate::version::StateVersion;
 
 impl Command {
-    /// What it deploys to a service.
+    /// The service and the new deployment, if the command starts a deployment.
     pub(crate) fn deployment(&self) -> Option<(&crate::ids::ServiceKey, &NewDeployment)> {
         match self {
             Command::CreateService(new) => Some(&new.key).zip(new.deploy.as_ref()),
@@ -14,10 +14,11 @@ impl Command {
         }
     }
 
-    /// The version that a cluster has to have before the command may be written: programs that know that version know the command.
+    /// The minimum state version at which the command may be written to the log. Every release that supports this version can
+    /// apply the command.
     ///
-    /// A member that changes what a command does, and that older programs would overlook, counts like a new command: its version is that of the
-    /// command where it is set.
+    /// A field that changes a command's effect, and that older releases would ignore, counts as a new command. A command that
+    /// sets the field requires the version that introduced the field.
     #[must_use]
     #[expect(clippy::too_many_lines, reason = "one flat match over all commands")]
     pub fn since(&self) -> StateVersion {
@@ -146,7 +147,8 @@ impl Command {
     }
 }
 
-/// Steps with traffic shifts or hook tasks need no check of their own, because only such a service has them.
+/// Whether the service uses load balancing or hook tasks. Steps with traffic shifts or hook tasks need no separate check, because
+/// only such a service has them.
 fn needs_balancing(spec: &ServiceSpec, deploy: Option<&NewDeployment>) -> bool {
     let is_new = |hook: &PauseHook| {
         hook.runs.is_some()
@@ -163,7 +165,7 @@ fn has_author(spec: &ServiceSpec) -> bool {
     tasks.any(|task| task.author.is_some())
 }
 
-/// An older leader would refuse every update of a service with either.
+/// Whether the service uses alarms or ECS Exec. An older leader would reject every update of such a service.
 fn needs_monitoring(spec: &ServiceSpec) -> bool {
     spec.alarms.is_some() || spec.enable_execute_command
 }

@@ -1,4 +1,4 @@
-//! What TagResource and UntagResource are about.
+//! Identifies the resource that TagResource or UntagResource changes.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub enum Tagged {
     Definition(DefinitionId),
     /// A container instance.
     Instance(InstanceId),
-    /// A task, also one that waits for room.
+    /// A task, which may still be waiting for capacity.
     Task(TaskId),
     /// A service.
     Service(ServiceKey),

@@ -12,18 +12,19 @@ use crate::network::TaskNetwork;
 use crate::placement::Refused;
 use crate::state::{HostPort, PortBinding};
 
-/// Of the instances that took no more tasks, so many are named: twice as many as ECS lets a cluster have. All of a larger cluster would fit neither into
-/// one command nor into the answer on its way between nodes.
+/// The most instances that are listed as placement failures: twice ECS's limit for a cluster. A complete list for a larger
+/// cluster would fit neither in a command nor in a response between nodes.
 const MISSED_MAX: usize = 10_000;
 
-/// A client's idempotency token (RunTask) and what it was given with; or what stands for it, see [`ClientToken::of_request`].
+/// A RunTask idempotency token, with a fingerprint of the request. [`ClientToken::of_request`] builds a substitute if the client
+/// sent no token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientToken {
     /// The cluster it was used in.
     pub cluster: ClusterName,
     /// Up to 64 printable characters.
     pub token: String,
-    /// SHA-256 of the request's parameters: the same token with others is a conflict.
+    /// SHA-256 of the request's parameters. Reusing the token with different parameters is a conflict.
     pub fingerprint: [u8; 32],
     /// Why not all tasks were placed. A retry with the token gets the same reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -31,26 +32,26 @@ pub struct ClientToken {
 }
 
 impl ClientToken {
-    /// The token of a request whose client gave none. It is used where not all tasks were placed: what is remembered of a request is its reply, which says
-    /// nothing of that.
+    /// Builds a token for a request that has none. It is needed when some tasks were not placed, because request deduplication
+    /// stores only the reply, which omits placement failures.
     #[must_use]
     pub fn of_request(cluster: ClusterName, request: RequestId) -> Self {
         Self {
             cluster,
             token: Self::text_of(request),
-            // The request's id says already that it is the same call.
+            // No fingerprint is needed, because the request id already identifies the call.
             fingerprint: [0; 32],
             missed: Vec::new(),
         }
     }
 
-    /// A text that no client can send: theirs have no spaces.
+    /// The text of a substitute token. It contains a space, which no client's token can.
     pub(crate) fn text_of(request: RequestId) -> String {
         format!("request {request}")
     }
 }
 
-/// Instances that took no (more) tasks, with the reasons that the caller got.
+/// A group of instances that could not accept a task for the same reason, as reported to the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missed {
     /// ECS's code.
@@ -58,12 +59,12 @@ pub struct Missed {
     /// The cause, if the code does not identify it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// Which; there may be thousands.
+    /// The instances. There may be thousands.
     pub instances: Vec<InstanceId>,
 }
 
 impl Missed {
-    /// Puts together those who have the same reason. Of more than 10,000 the first are taken.
+    /// Groups instances by reason. Only the first 10,000 instances are included.
     #[must_use]
     pub fn of(refused: &[Refused]) -> Vec<Self> {
         let mut by_words: BTreeMap<(String, Option<String>), Vec<InstanceId>> = BTreeMap::new();
@@ -88,25 +89,25 @@ impl Missed {
 /// The placement rules of a call, kept only for explanations. They are stored as text, because every later version must read the entry, however the
 /// expression language has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
-    /// Its constraints, without those of the definition.
+pub struct RequestedRules {
+    /// The call's constraints, without the task definition's constraints.
     pub constraints: Vec<ServiceConstraint>,
     /// Its strategies.
     pub strategies: Vec<ServiceStrategy>,
-    /// What lots were drawn with.
+    /// The seed for random placement choices.
     pub seed: u64,
-    /// It named the instances itself (StartTask).
+    /// Whether the caller named the instances (StartTask).
     pub is_named: bool,
 }
 
-/// A task, placed.
+/// A task that the leader has placed on an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {
-    /// Minted by the leader.
+    /// The id, which the leader generates.
     pub id: TaskId,
     /// Its cluster.
     pub cluster: ClusterName,
-    /// What it runs.
+    /// The task definition.
     pub definition: DefinitionId,
     /// Where it runs.
     pub instance: InstanceId,
@@ -114,7 +115,7 @@ pub struct NewTask {
     pub reserved: Reservation,
     /// Its containers, in the definition's order.
     pub containers: Vec<NewContainer>,
-    /// `family:NAME` unless the caller gave another.
+    /// The task group, which defaults to `family:NAME`.
     pub group: String,
     /// `startedBy`; empty if it was not given.
     pub started_by: String,
@@ -124,10 +125,10 @@ pub struct NewTask {
     pub tags: Tags,
     /// EC2 | EXTERNAL | FARGATE, as the caller asked.
     pub launch_type: String,
-    /// The capacity provider that it was asked for with.
+    /// The capacity provider that the task was requested with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<ProviderName>,
-    /// How long its containers may take from SIGTERM to the end.
+    /// How long the containers may take to exit after SIGTERM.
     pub stop_timeout_ms: u64,
     /// enableExecuteCommand.
     pub enable_execute_command: bool,
@@ -141,7 +142,7 @@ pub struct NewTask {
 pub struct Reservation {
     /// CPU units.
     pub cpu_units: u64,
-    /// MiB.
+    /// Memory in MiB.
     pub memory_mib: u64,
     /// GPUs.
     #[serde(default)]
@@ -150,7 +151,7 @@ pub struct Reservation {
     pub ports: Vec<HostPort>,
 }
 
-/// A container of a task, placed.
+/// A container of a placed task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewContainer {
     /// Last part of its ARN.
@@ -159,7 +160,7 @@ pub struct NewContainer {
     pub name: String,
     /// Its image.
     pub image: String,
-    /// Whether its end is the task's.
+    /// Whether the task stops when this container stops.
     pub essential: bool,
     /// CPU units asked for; shown by DescribeTasks.
     pub cpu_units: u64,

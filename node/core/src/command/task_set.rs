@@ -10,15 +10,15 @@ use crate::state::TaskSetToken;
 /// CreateTaskSet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTaskSet {
-    /// Whose.
+    /// The service.
     pub service: ServiceKey,
-    /// Its number, and the parameters that its author wrote.
+    /// The task set's id and the request's parameters.
     pub deploy: NewDeployment,
-    /// How much of the service it is.
+    /// The task set's share of the service's desired count.
     pub scale: Scale,
     /// Its name in the caller's system; empty if there is none.
     pub external_id: String,
-    /// The same task set again is no error; with another input it is.
+    /// The idempotency token. Repeating the request succeeds, but reusing the token with different parameters fails.
     pub token: Option<TaskSetToken>,
     /// Its tags.
     pub tags: Tags,
@@ -27,28 +27,28 @@ pub struct NewTaskSet {
 /// UpdateTaskSet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSetUpdate {
-    /// Which.
+    /// The task set.
     pub key: TaskSetKey,
-    /// How much of the service it is now.
+    /// The task set's new share of the service's desired count.
     pub scale: Scale,
 }
 
 /// DeleteTaskSet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSetDeletion {
-    /// Which.
+    /// The task set.
     pub key: TaskSetKey,
-    /// Also while it is PRIMARY or wants tasks, and with protected ones.
+    /// Whether to delete the task set even if it is PRIMARY, is scaled above 0 or has protected tasks.
     pub force: bool,
 }
 
 /// Rejections of commands for task sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TaskSetRejection {
-    /// A task set of a service whose controller is not EXTERNAL.
+    /// Task sets require a service with an EXTERNAL controller.
     #[error("service {0} is not under an EXTERNAL controller")]
     NotExternal(ServiceKey),
-    /// A deployment of a service whose controller is.
+    /// A service with an EXTERNAL controller cannot start a deployment.
     #[error("service {0} is deployed by task sets only")]
     External(ServiceKey),
     /// DeleteService without force while there are task sets.
@@ -57,24 +57,24 @@ pub enum TaskSetRejection {
     /// No such task set.
     #[error("task set {0} does not exist")]
     NotFound(TaskSetKey),
-    /// One more than ECS takes.
+    /// The service has reached ECS's limit on task sets.
     #[error("service {service} has {count} task sets")]
     TooMany {
-        /// Whose.
+        /// The service.
         service: ServiceKey,
-        /// How many there are.
+        /// The current number of task sets.
         count: u64,
     },
     /// CreateTaskSet with the token of another request.
     #[error("task set {0} was made by another request with the same token")]
     Exists(TaskSetKey),
-    /// DeleteTaskSet without force while it wants tasks.
+    /// DeleteTaskSet without force, on a task set that is scaled above 0.
     #[error("task set {0} is scaled above 0")]
     Scaled(TaskSetKey),
-    /// DeleteTaskSet without force of the one that is PRIMARY.
+    /// DeleteTaskSet without force, on the PRIMARY task set.
     #[error("task set {0} is PRIMARY")]
     Primary(TaskSetKey),
-    /// A change to one that was deleted.
+    /// The task set is being deleted and cannot be changed.
     #[error("task set {0} is DRAINING")]
     Draining(TaskSetKey),
 }

@@ -1,4 +1,4 @@
-//! What operators do with sticky volumes.
+//! Commands that change sticky volumes.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,12 +15,12 @@ pub struct VolumeChange {
     pub action: VolumeAction,
 }
 
-/// With `force`, tasks that may still run on an unreachable holder are given up.
+/// An operation on a sticky volume. The holder of a volume is the instance that has its current copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeAction {
     /// The next task starts with an empty volume.
     Release {
-        /// See [`VolumeAction`].
+        /// Whether to give up tasks that may still run on an unreachable holder.
         force: bool,
     },
     /// This copy becomes the current one.
@@ -29,7 +29,7 @@ pub enum VolumeAction {
         instance: InstanceId,
         /// Its generation.
         generation: u64,
-        /// See [`VolumeAction`].
+        /// Whether to give up tasks that may still run on an unreachable holder.
         force: bool,
     },
     /// The agent deletes this copy, which is not the current one.
@@ -41,26 +41,26 @@ pub enum VolumeAction {
     },
     /// A step of a backup, a restore or a move.
     Transfer(Transfer),
-    /// Makes that copy current which became current after the restored backup; see [`crate::State::adoptable_copy`].
+    /// After a cluster restore, switches to the copy that became current after the backup. See [`crate::State::adoptable_copy`].
     Adopt,
 }
 
-/// A copy is an instance and a generation.
+/// A step of a volume backup, restore or move. A copy is identified by its instance and its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transfer {
     /// Whether tasks are kept from starting with the current copy.
     Hold(bool),
     /// Records a partial copy, which an agent is about to create.
     Reserve((InstanceId, u64)),
-    /// Has the copy deleted, unless it is the current one.
+    /// Requests the deletion of a copy, unless it is the current copy.
     Discard((InstanceId, u64)),
     /// Replaces the current copy, which must be held and unused.
     Switch {
-        /// The current one.
+        /// The expected current copy.
         from: Option<(InstanceId, u64)>,
-        /// It is complete.
+        /// The new copy, which must be complete.
         to: (InstanceId, u64),
-        /// See [`VolumeAction`].
+        /// Whether to give up tasks that may still run on an unreachable holder.
         force: bool,
     },
     /// Whether the agent is to mark the current copy as superseded, ahead of a switch.

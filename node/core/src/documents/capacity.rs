@@ -1,10 +1,10 @@
-//! Capacity as users ask for it: what a cluster runs tasks on, and how they are shared out among capacity providers.
+//! A cluster's capacity providers, and the strategies that distribute tasks among them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::ProviderName;
 
-/// ECS: entries of one strategy.
+/// ECS's limit on the entries of one strategy.
 pub const STRATEGY_MAX: usize = 20;
 
 /// One entry of a capacity provider strategy.
@@ -12,10 +12,10 @@ pub const STRATEGY_MAX: usize = 20;
 pub struct StrategyItem {
     /// The provider.
     pub provider: ProviderName,
-    /// How many it gets before others get any.
+    /// The number of tasks that this provider gets before other providers get any.
     #[serde(default)]
     pub base: u64,
-    /// Its part of the rest, relative to the weights of the others.
+    /// The provider's relative share of the remaining tasks.
     #[serde(default)]
     pub weight: u64,
 }
@@ -25,7 +25,7 @@ pub struct StrategyItem {
 pub struct Capacity {
     /// The providers that are attached to it.
     pub providers: Vec<ProviderName>,
-    /// Of tasks that are asked for with neither launch type nor strategy; empty if there is none.
+    /// The default strategy, for tasks with neither a launch type nor a strategy. May be empty.
     pub strategy: Vec<StrategyItem>,
 }
 
@@ -49,24 +49,25 @@ pub enum StrategyError {
         "A capacity provider strategy cannot contain the same capacity provider more than once: {0}."
     )]
     Twice(ProviderName),
-    /// Two bases.
+    /// More than one provider has a base.
     #[error(
         "Only one capacity provider in a capacity provider strategy can have a base value greater than zero."
     )]
     Bases,
-    /// No weight.
+    /// All weights are 0.
     #[error(
         "At least one capacity provider in a capacity provider strategy must have a weight value greater than zero."
     )]
     NoWeight,
-    /// ECS's own providers beside others.
+    /// Fargate providers are mixed with other providers.
     #[error(
         "A capacity provider strategy cannot contain a mix of capacity providers using Auto Scaling groups and Fargate providers. Specify one or the other and try again."
     )]
     Mixed,
 }
 
-/// Checks a strategy as ECS does; an empty one is none. A cluster may have one by which nothing can be launched: see [`check_weights`].
+/// Validates a strategy as ECS does. An empty list means no strategy. A cluster may store a strategy that cannot launch tasks;
+/// see [`check_weights`].
 pub fn check_strategy(strategy: &[StrategyItem]) -> Result<(), StrategyError> {
     if strategy.len() > STRATEGY_MAX {
         return Err(StrategyError::TooMany);
@@ -87,7 +88,8 @@ pub fn check_strategy(strategy: &[StrategyItem]) -> Result<(), StrategyError> {
     Ok(())
 }
 
-/// Checks that tasks can be launched by a strategy: of several providers one has a weight. To one alone all tasks go, whatever its weight.
+/// Checks that a strategy can launch tasks: with several providers, at least one needs a weight. A single provider gets all
+/// tasks, whatever its weight.
 pub fn check_weights(strategy: &[StrategyItem]) -> Result<(), StrategyError> {
     if strategy.len() > 1 && strategy.iter().all(|item| item.weight == 0) {
         return Err(StrategyError::NoWeight);

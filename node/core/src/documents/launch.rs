@@ -12,15 +12,15 @@ pub struct Launch {
     pub cpu_units: u64,
     /// Task-level memory, MiB; 0 = not set.
     pub memory_mib: u64,
-    /// In the definition's order.
+    /// The containers, in the definition's order.
     pub containers: Vec<LaunchContainer>,
 }
 
-/// A container, ready to be run: the definition's, with overrides worked in.
+/// A container of the definition, with the overrides applied.
 pub type LaunchContainer = ContainerSpec;
 
 impl Launch {
-    /// Works `overrides` into `definition`.
+    /// Applies `overrides` to `definition`.
     #[must_use]
     pub fn new(definition: &DefinitionSpec, overrides: &Overrides) -> Self {
         let containers = definition.containers.iter().map(|container| {
@@ -30,7 +30,7 @@ impl Launch {
                 apply_override(&mut container, change);
             }
             if definition.network_mode == NetworkMode::Awsvpc {
-                // ECS wants it to repeat the container's port; it asks for none of the host's.
+                // In awsvpc mode, ECS requires `hostPort` to equal the container port, so the value does not request a fixed host port.
                 for port in &mut container.ports {
                     port.host_port = 0;
                 }
@@ -72,7 +72,7 @@ impl Launch {
     }
 }
 
-/// What fits nowhere is asked for by its author, and refused by placement.
+/// A saturating sum. Users can request absurd sizes, which placement then rejects.
 fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
     numbers.fold(0, u64::saturating_add)
 }

@@ -1,4 +1,5 @@
-//! What users author: kept verbatim as JSON, and beside it the part that Quorate acts on, parsed once.
+//! User-supplied documents, such as task definitions and services. Each is stored verbatim as JSON, together with a spec: the
+//! fields that Quorate uses, parsed once.
 
 pub mod capacity;
 pub mod definition;

@@ -1,4 +1,4 @@
-//! What RunTask and StartTask change of a definition for one launch. ECS: at most 8192 characters of JSON.
+//! The overrides that RunTask and StartTask apply to a task definition for one launch. ECS allows at most 8192 characters of JSON.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub const OVERRIDES_MAX_CHARS: usize = 8192;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Overrides {
-    /// One for each container changed.
+    /// One entry for each overridden container.
     pub container_overrides: Vec<ContainerOverride>,
     /// Task-level CPU units, as text.
     pub cpu: Option<String>,
@@ -22,13 +22,13 @@ pub struct Overrides {
     pub memory: Option<String>,
 }
 
-/// What changes of one container (`ContainerOverride`).
+/// The overrides of one container (`ContainerOverride`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainerOverride {
     /// Which container.
     pub name: Option<String>,
-    /// Instead of the definition's command.
+    /// Replaces the definition's command.
     pub command: Option<Vec<String>>,
     /// Added to, or in place of, the definition's variables.
     pub environment: Vec<Pair>,
@@ -38,7 +38,7 @@ pub struct ContainerOverride {
     pub memory: Option<u64>,
     /// Soft memory limit, MiB.
     pub memory_reservation: Option<u64>,
-    /// Instead of the definition's files, unless it is empty.
+    /// Replaces the definition's environment files, unless this list is empty.
     pub environment_files: Vec<Value>,
 }
 
@@ -100,7 +100,7 @@ impl Overrides {
             .any(|one| !one.environment_files.is_empty())
     }
 
-    /// The first override that names no container of `known`.
+    /// The first overridden container name that is not in `known`.
     pub fn stranger<'a>(&'a self, known: &BTreeMap<&str, ()>) -> Option<&'a str> {
         let names = self
             .container_overrides

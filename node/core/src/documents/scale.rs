@@ -1,4 +1,4 @@
-//! How much of a service a task set is.
+//! A task set's scale: its share of the service's desired count.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 pub struct Scale(u32);
 
 impl Scale {
-    /// So many parts are a percent.
+    /// The number of stored units in one percent.
     const PER_PERCENT: u32 = 1_000_000;
-    /// As many tasks as the service wants.
+    /// A scale of 100%.
     pub const WHOLE: Self = Self(100 * Self::PER_PERCENT);
 
-    /// The scale of so many percent; `None` unless they are from 0 to 100. However few, they are not nothing.
+    /// Converts a percentage, or returns `None` if it is outside 0 to 100. A positive percentage never rounds to zero.
     #[must_use]
     pub fn of_percent(percent: f64) -> Option<Self> {
         let parts = || (percent * f64::from(Self::PER_PERCENT)).round() as u32;
@@ -22,13 +22,13 @@ impl Scale {
         is_legal.then(|| Self(parts().max(u32::from(percent > 0.0))))
     }
 
-    /// As the API gives it.
+    /// The scale as a percentage, for the API.
     #[must_use]
     pub fn percent(self) -> f64 {
         f64::from(self.0) / f64::from(Self::PER_PERCENT)
     }
 
-    /// How many tasks of `desired` it is (`computedDesiredCount`): rounded up, as ECS does.
+    /// The task set's share of `desired` tasks (`computedDesiredCount`), rounded up as in ECS.
     #[must_use]
     pub fn of(self, desired: u64) -> u64 {
         let parts = u128::from(desired) * u128::from(self.0);

@@ -1,7 +1,7 @@
-//! What a service should be, parsed: what the scheduler acts on. The documents themselves are kept beside it, verbatim.
+//! The parsed settings of a service, which the scheduler uses. The original documents are also stored, verbatim.
 //!
-//! Two parts, because they live differently: [`ServiceSpec`] holds now and for all of the service's tasks, a [`RevisionSpec`] is
-//! what one deployment brings and stays as it is.
+//! The settings have two parts with different lifetimes. A [`ServiceSpec`] can be updated and applies to all of the service's
+//! tasks. A [`RevisionSpec`] belongs to one deployment and is immutable.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,13 +10,13 @@ use super::capacity::StrategyItem;
 use crate::balancing::Balancing;
 use crate::ids::DefinitionId;
 
-/// How many tasks a service wants.
+/// The `schedulingStrategy`, which determines how many tasks a service runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scheduling {
-    /// As many as its author says.
+    /// The user sets the desired count.
     #[default]
     Replica,
-    /// One on each instance that can take it.
+    /// One task runs on each eligible instance.
     Daemon,
 }
 
@@ -37,7 +37,7 @@ pub enum Controller {
     /// The service scheduler.
     #[default]
     Ecs,
-    /// A caller, by task sets.
+    /// An external controller, which manages task sets.
     External,
 }
 
@@ -79,18 +79,18 @@ impl Propagation {
 /// How many failures end a deployment (`deploymentCircuitBreaker.thresholdConfiguration`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Threshold {
-    /// This many.
+    /// A fixed number of failures.
     Count(u64),
-    /// This part of the desired count, at least 3 and at most 200.
+    /// A percentage of the desired count. The result is clamped to between 3 and 200 failures.
     BoundedPercent(u64),
-    /// This part of the desired count.
+    /// A percentage of the desired count.
     UnboundedPercent(u64),
 }
 
 impl Threshold {
-    /// Least of BOUNDED_PERCENT.
+    /// The lower bound of BOUNDED_PERCENT.
     const BOUND_MIN: u64 = 3;
-    /// Most of BOUNDED_PERCENT.
+    /// The upper bound of BOUNDED_PERCENT.
     const BOUND_MAX: u64 = 200;
 
     /// The number of failures at which a deployment of `desired` tasks has failed; at least one.
@@ -108,18 +108,18 @@ impl Threshold {
 /// `deploymentCircuitBreaker`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Breaker {
-    /// Whether it may end a deployment.
+    /// Whether the breaker may fail a deployment.
     pub enabled: bool,
-    /// Whether the last completed deployment comes back then.
+    /// Whether a failure rolls back to the last completed deployment.
     pub rollback: bool,
-    /// When.
+    /// The number of failures that trips the breaker.
     pub threshold: Threshold,
-    /// Whether a task that becomes healthy sets the count back.
+    /// Whether a task that becomes healthy resets the failure count.
     pub reset_on_healthy_task: bool,
 }
 
 impl Default for Breaker {
-    /// Off; ECS's numbers where only `enable` is given.
+    /// A disabled breaker, with the defaults that ECS uses when only `enable` is given.
     fn default() -> Self {
         Self {
             enabled: false,
@@ -130,10 +130,10 @@ impl Default for Breaker {
     }
 }
 
-/// A stage of a deployment at which it can be made to wait, in their order.
+/// A stage at which a deployment can pause. The variants are in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
-    /// Only where more than one revision has tasks when the deployment begins.
+    /// The start of the deployment. This stage occurs only if several revisions have tasks.
     ReconcileService,
     /// Before its first task is started.
     PreScaleUp,
@@ -141,20 +141,20 @@ pub enum Stage {
     PostScaleUp,
     /// Test traffic has just moved to the new tasks.
     TestTrafficShift,
-    /// After that, before any production traffic moves.
+    /// After the test traffic shift, before any production traffic moves.
     PostTestTrafficShift,
     /// Before each shift of production traffic.
     PreProductionTrafficShift,
     /// After each shift of production traffic.
     ProductionTrafficShift,
-    /// After the last one, before the bake time.
+    /// After the last production shift, before the bake time.
     PostProductionTrafficShift,
 }
 
 impl Stage {
     /// The stages that every deployment has.
     pub const ALL: [Self; 3] = [Self::ReconcileService, Self::PreScaleUp, Self::PostScaleUp];
-    /// Those that only a deployment with a traffic shift has.
+    /// The stages that only a deployment with a traffic shift has.
     pub const OF_TRAFFIC: [Self; 5] = [
         Self::TestTrafficShift,
         Self::PostTestTrafficShift,
@@ -195,9 +195,9 @@ pub struct PauseHook {
     pub stages: Vec<Stage>,
     /// Its duration, unless a call ends it earlier.
     pub timeout_ms: u64,
-    /// Whether it is rolled back then; otherwise it goes on.
+    /// Whether a timeout rolls the deployment back. Otherwise the deployment continues.
     pub rolls_back: bool,
-    /// The task whose exit code decides. Without one, a caller does.
+    /// The task whose exit code decides whether the deployment continues. Without a task, an API call decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<HookTask>,
 }
@@ -207,7 +207,7 @@ pub struct PauseHook {
 pub struct HookTask {
     /// `None`: the task definition that is being deployed.
     pub definition: Option<DefinitionId>,
-    /// As RunTask takes them.
+    /// The task's overrides, in RunTask's format.
     pub overrides: Document,
     /// The principal that set it, if its rights are limited. The API authorizes each later deployment for that principal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -219,7 +219,7 @@ pub struct HookTask {
 pub struct ServiceConstraint {
     /// `distinctInstance` or `memberOf`.
     pub kind: String,
-    /// Of `memberOf`: the expression.
+    /// The expression of a `memberOf` constraint.
     pub expression: String,
 }
 
@@ -232,20 +232,20 @@ pub struct ServiceStrategy {
     pub field: String,
 }
 
-/// What holds for the whole service, whatever is deployed.
+/// The settings that apply to the whole service, independent of its deployments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceSpec {
-    /// REPLICA or DAEMON; for life.
+    /// REPLICA or DAEMON. Fixed at creation.
     pub scheduling: Scheduling,
-    /// ECS or EXTERNAL; for life.
+    /// ECS or EXTERNAL. Fixed at creation.
     pub controller: Controller,
-    /// Tasks wanted. Of a DAEMON: as many as instances were found for it.
+    /// The desired number of tasks. For a DAEMON service, this is the number of eligible instances.
     pub desired_count: u64,
     /// minimumHealthyPercent.
     pub minimum_percent: u64,
     /// maximumPercent.
     pub maximum_percent: u64,
-    /// For how long after its start a task's health checks are not held against it.
+    /// The grace period after a task's start, during which failed health checks are ignored.
     pub grace_ms: u64,
     /// deploymentCircuitBreaker.
     pub breaker: Breaker,
@@ -279,14 +279,14 @@ impl ServiceSpec {
         self.healthy_min_of(self.desired_count)
     }
 
-    /// The same of a task set that wants `desired` of the tasks.
+    /// The minimum number of healthy tasks for a task set with `desired` tasks.
     #[must_use]
     pub fn healthy_min_of(&self, desired: u64) -> u64 {
         desired.saturating_mul(self.minimum_percent).div_ceil(100)
     }
 
-    /// Whether rebalancing can be ENABLED for it: ECS starts and stops its tasks, one more than wanted may run, and they are spread
-    /// before anything else is asked of their places.
+    /// Whether rebalancing can be ENABLED. It requires a REPLICA service with the ECS controller, a `maximumPercent` above 100,
+    /// and either no placement strategy or `spread` as the first strategy.
     #[must_use]
     pub fn can_rebalance(&self) -> bool {
         let first = self.strategies.first();
@@ -302,7 +302,7 @@ impl ServiceSpec {
         self.running_max_of(self.desired_count)
     }
 
-    /// The same of a task set that wants `desired` of the tasks.
+    /// The maximum number of tasks for a task set with `desired` tasks.
     #[must_use]
     pub fn running_max_of(&self, desired: u64) -> u64 {
         desired.saturating_mul(self.maximum_percent) / 100
@@ -312,11 +312,11 @@ impl ServiceSpec {
 /// The settings of one service revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevisionSpec {
-    /// What its tasks run.
+    /// The task definition of its tasks.
     pub definition: DefinitionId,
     /// EC2, EXTERNAL or FARGATE.
     pub launch_type: String,
-    /// How its tasks are shared out among capacity providers; empty where they go by launch type.
+    /// The capacity provider strategy. It is empty if the revision uses a launch type.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strategy: Vec<StrategyItem>,
     /// How traffic reaches its tasks.

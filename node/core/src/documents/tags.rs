@@ -19,7 +19,7 @@ pub struct Tag {
 /// The tags of one resource, in the order given.
 pub type Tags = Vec<Tag>;
 
-/// Whether the key is one of those that only ECS itself gives: `aws:` in front, in any case.
+/// Whether the key is reserved for ECS: it starts with `aws:`, ignoring case.
 #[must_use]
 pub fn is_reserved(key: &str) -> bool {
     let start = key.get(..4);

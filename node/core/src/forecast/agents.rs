@@ -1,4 +1,4 @@
-//! Agents that do as they should: what is to run runs and is healthy, what is to stop stops.
+//! Simulates ideal agents for a forecast: started tasks run and become healthy, and stopped tasks exit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::state::{
     Confirmation, Container, ContainerStatus, DesiredStatus, Health, State, Task, TaskStatus,
 };
 
-/// What agents report next of these tasks, an instance a report.
+/// The next reports on these tasks, with one command per instance.
 pub(super) fn reports(state: &State, tasks: &BTreeSet<TaskId>) -> Vec<Command> {
     let mut by_instance: BTreeMap<InstanceId, Vec<TaskObserved>> = BTreeMap::new();
     for id in tasks {
@@ -17,7 +17,7 @@ pub(super) fn reports(state: &State, tasks: &BTreeSet<TaskId>) -> Vec<Command> {
             by_instance.entry(task.instance).or_default().push(seen);
         }
     }
-    let told = by_instance.into_iter().filter_map(|(instance, tasks)| {
+    let commands = by_instance.into_iter().filter_map(|(instance, tasks)| {
         let session = state.instance(&instance)?.session;
         Some(Command::Observe {
             instance,
@@ -25,7 +25,7 @@ pub(super) fn reports(state: &State, tasks: &BTreeSet<TaskId>) -> Vec<Command> {
             tasks,
         })
     });
-    told.chain(proxy_reports(state, tasks)).collect()
+    commands.chain(proxy_reports(state, tasks)).collect()
 }
 
 /// Targets pass their first check, and drains end at once.
@@ -91,19 +91,19 @@ pub(super) fn has_report(state: &State, id: &TaskId) -> bool {
 fn report(state: &State, task: &TaskId) -> Option<TaskObserved> {
     let task = state.task(task).filter(|task| task.holds_resources())?;
     state.instance(&task.instance).filter(|one| one.connected)?;
-    let is_told = task.must_stop();
-    // One that failed its check stays as it is: it is its service that acts on it.
+    let must_stop = task.must_stop();
+    // A container that failed its health check stays unhealthy, so that its service deals with it.
     let is_unsure = |one: &Container| one.health == Some(Health::Unknown);
     // The task still becomes healthy only after `healthy-after`.
     let is_steady = task.confirmation == Some(Confirmation::Awaited);
     let is_new =
         task.last < TaskStatus::Running || task.containers.iter().any(is_unsure) || is_steady;
-    let status = match (is_told, is_new) {
+    let status = match (must_stop, is_new) {
         (true, _) => TaskStatus::Stopped,
         (false, true) => TaskStatus::Running,
         (false, false) => return None,
     };
-    let containers = task.containers.iter().map(|one| container(one, is_told));
+    let containers = task.containers.iter().map(|one| container(one, must_stop));
     Some(TaskObserved {
         containers: containers.collect(),
         is_steady,
@@ -111,17 +111,17 @@ fn report(state: &State, task: &TaskId) -> Option<TaskObserved> {
     })
 }
 
-fn container(container: &Container, is_told: bool) -> ContainerObserved {
+fn container(container: &Container, must_stop: bool) -> ContainerObserved {
     let runs_well = container.health == Some(Health::Unknown);
     ContainerObserved {
         name: container.name.clone(),
-        status: if is_told {
+        status: if must_stop {
             ContainerStatus::Stopped
         } else {
             ContainerStatus::Running
         },
         runtime_id: String::new(),
-        exit_code: is_told.then_some(0),
+        exit_code: must_stop.then_some(0),
         reason: String::new(),
         image_digest: String::new(),
         bindings: Vec::new(),

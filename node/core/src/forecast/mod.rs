@@ -22,42 +22,42 @@ pub use outcome::{Count, Short};
 
 /// How long an agent takes to carry out an assignment.
 const AGENT_MS: u64 = 1000;
-/// Without a move for so long, nothing will move: longer than the longest gap after failures (27 minutes).
+/// The forecast ends after this long without a move. This exceeds the longest launch backoff (27 minutes).
 const REST_MS: u64 = 30 * 60 * 1000;
-/// Points in time that are looked at; a change of thousands of tasks takes some hundred.
-const LOOKS_MAX: usize = 5000;
-/// Rounds of reconciliation at one point in time: each does up to 64 steps of services.
+/// The most points in time to simulate. A change of thousands of tasks needs a few hundred.
+const TIME_STEPS_MAX: usize = 5000;
+/// The most reconciliation rounds at one point in time. Each round takes up to 64 service steps.
 const ROUNDS_MAX: usize = 1000;
-/// Moves that are reported.
+/// The forecast is abandoned after this many moves.
 const MOVES_MAX: usize = 10_000;
 
-/// What would come of a change.
+/// The predicted effect of a change.
 #[derive(Clone, Debug)]
 pub struct Forecast {
-    /// What moves, in order.
+    /// The task starts, stops and losses, in order.
     pub moves: Vec<Move>,
     /// Services that end with fewer tasks than they want.
     pub short: Vec<Short>,
-    /// Services that move or fall short, as they end.
+    /// The final task counts of the services that change or lack tasks.
     pub counts: Vec<Count>,
-    /// Whether it came to rest, or was given up after too many moves.
+    /// Whether the simulation converged. It is `false` if a limit was reached first.
     pub is_at_rest: bool,
     /// The state in which it ends.
     pub state: State,
 }
 
-/// One task that starts or goes.
+/// The predicted start, stop or loss of one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// How long after the change.
     pub after_ms: u64,
     /// What happens.
     pub what: What,
-    /// To which task; one that starts has an id of the copy's, not the one it will get.
+    /// The task. A started task has a simulated id, which the real task will not have.
     pub task: TaskId,
-    /// Where.
+    /// The task's instance.
     pub instance: InstanceId,
-    /// Of which service.
+    /// The task's service, if any.
     pub service: Option<ServiceKey>,
 }
 
@@ -98,7 +98,7 @@ pub fn loses(state: &State, cluster: &ClusterName, attribute: &str, value: &str)
         .collect()
 }
 
-/// What would come of `change` in `cluster` from `now` on.
+/// Predicts the effect of applying `change` to `cluster` at `now`.
 ///
 /// # Errors
 /// If a command of the change is refused.
@@ -120,7 +120,7 @@ pub fn forecast(
         now,
         moved_at: now,
         moves: Vec::new(),
-        restless: state.tasks().map(|task| task.id).collect(),
+        unreported: state.tasks().map(|task| task.id).collect(),
         agents_at: None,
         gone: change
             .iter()
@@ -155,18 +155,18 @@ struct Run<'a> {
     moved_at: Millis,
     moves: Vec<Move>,
     /// Tasks of which an agent may have something to report.
-    restless: BTreeSet<TaskId>,
-    /// When agents have done what they have to do.
+    unreported: BTreeSet<TaskId>,
+    /// When the agents will send their next reports.
     agents_at: Option<Millis>,
-    /// The instances that the change disconnects, until their time is up.
+    /// The instances that the change disconnects. The list is emptied after `lost-after`.
     gone: Vec<InstanceId>,
 }
 
 impl Run<'_> {
-    /// Until nothing moves any more; false if that takes too long.
+    /// Simulates until nothing moves. Returns `false` if a limit is reached first.
     fn run_until_stable(&mut self) -> bool {
-        for _ in 0..LOOKS_MAX {
-            if !self.lead() || self.moves.len() >= MOVES_MAX {
+        for _ in 0..TIME_STEPS_MAX {
+            if !self.reconcile_all() || self.moves.len() >= MOVES_MAX {
                 return false;
             }
             let next = self.next();
@@ -176,7 +176,7 @@ impl Run<'_> {
             self.now = at;
             if self.agents_at.is_some_and(|due| due <= at) {
                 self.agents_at = None;
-                for report in agents::reports(&self.state, &self.restless) {
+                for report in agents::reports(&self.state, &self.unreported) {
                     self.apply_locally(&report)
                         .expect("made from the instance's own session");
                 }
@@ -186,10 +186,11 @@ impl Run<'_> {
     }
 
     /// Runs reconciliation until it has no more commands; false if it does not converge.
-    fn lead(&mut self) -> bool {
+    fn reconcile_all(&mut self) -> bool {
         for _ in 0..ROUNDS_MAX {
-            let heard = self.heard();
-            let mut due_commands = reconcile(&self.state, &heard, self.policy, self.now, self.mint);
+            let liveness = self.liveness();
+            let mut due_commands =
+                reconcile(&self.state, &liveness, self.policy, self.now, self.mint);
             if due_commands.is_empty() {
                 due_commands = self.give_up();
             }
@@ -198,14 +199,15 @@ impl Run<'_> {
             }
             for command in due_commands {
                 self.record(&command);
-                // A step that others outran is refused, and found again in the next round.
+                // A stale step is rejected, and planned again in the next round.
                 let _ = self.apply_locally(&command);
             }
         }
         false
     }
 
-    /// Reconciliation keeps the tasks when most instances fall silent. These are lost by assumption, so they are given up, as an operator would.
+    /// Gives up the disconnected instances' tasks, as an operator would. Reconciliation keeps tasks when most instances are
+    /// silent, but the forecast assumes that these instances are lost.
     fn give_up(&mut self) -> Vec<Command> {
         if self.now.since_ms(self.began_at) < self.policy.lost_after_ms {
             return Vec::new();
@@ -221,8 +223,8 @@ impl Run<'_> {
             .collect()
     }
 
-    /// Connected instances count as heard; the others have been silent since they disconnected.
-    fn heard(&self) -> Liveness {
+    /// Builds liveness data in which connected instances are alive, and other instances have been silent since they disconnected.
+    fn liveness(&self) -> Liveness {
         let live = || {
             let all = self.state.instances();
             all.filter(|one| one.status != InstanceStatus::Inactive)
@@ -246,14 +248,14 @@ impl Run<'_> {
     /// When something may happen next.
     fn next(&mut self) -> Option<Millis> {
         let state = &self.state;
-        self.restless.retain(|id| agents::has_report(state, id));
-        if self.restless.is_empty() {
+        self.unreported.retain(|id| agents::has_report(state, id));
+        if self.unreported.is_empty() {
             self.agents_at = None;
         } else {
             self.agents_at.get_or_insert(self.now.plus_ms(AGENT_MS));
         }
-        let look = state.services_due(Millis(u64::MAX)).next();
-        let look = look.and_then(|service| service.look_at);
+        let due_at = state.services_due(Millis(u64::MAX)).next();
+        let due_at = due_at.and_then(|service| service.look_at);
         let cut_off = state
             .instances()
             .filter(|one| one.status != InstanceStatus::Inactive && !one.connected)
@@ -264,7 +266,7 @@ impl Run<'_> {
         });
         // Tasks that are lost already, or kept because most instances are silent, have no further deadline.
         let given_up = given_up.filter(|at| *at > self.now);
-        let next = given_up.chain(look).chain(self.agents_at).min();
+        let next = given_up.chain(due_at).chain(self.agents_at).min();
         next.map(|at| at.max(self.now.plus_ms(1)))
     }
 
@@ -281,7 +283,7 @@ impl Run<'_> {
         let mut applied = apply(&mut self.state, index, &entry);
         for change in &applied.changes {
             if let Change::Task { task, .. } = change {
-                self.restless.insert(*task);
+                self.unreported.insert(*task);
             }
         }
         applied.outcomes.remove(0).map(drop)

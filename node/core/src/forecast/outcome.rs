@@ -1,4 +1,4 @@
-//! What a forecast ends with: how many tasks each service has, and what found no place.
+//! Summarizes a forecast's final state: each service's task counts, and the tasks that could not be placed.
 
 use std::collections::BTreeSet;
 
@@ -10,31 +10,31 @@ use crate::state::{
     DesiredStatus, Rollout, Service, ServiceStatus, State, Task, TaskStatus, Topic,
 };
 
-/// A service as it ends.
+/// A service's task counts at the end of a forecast.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Count {
-    /// Which.
+    /// The service.
     pub service: ServiceKey,
-    /// Tasks that it wants.
+    /// The desired count.
     pub desired: u64,
-    /// Tasks that run and are to run.
+    /// Tasks that are RUNNING and not being stopped.
     pub running: u64,
-    /// Tasks that are to run and do not yet.
+    /// Tasks that have been started but are not yet RUNNING.
     pub pending: u64,
-    /// How far its PRIMARY deployment is.
+    /// The rollout state of the PRIMARY deployment.
     pub rollout: Option<Rollout>,
 }
 
 /// A service that ends with fewer tasks than it wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Short {
-    /// Which.
+    /// The service.
     pub service: ServiceKey,
     /// How many are missing.
     pub missing: u64,
-    /// What each instance has against one more; `None` if its deployment starts none.
+    /// Why each instance cannot accept another task. `None` if the deployment starts no tasks.
     pub why: Option<Explained>,
-    /// What it says of it itself.
+    /// The service's recent event messages, except steady-state messages.
     pub said: Vec<String>,
 }
 
@@ -45,7 +45,7 @@ pub(super) fn short(state: &State, cluster: &ClusterName) -> Vec<Short> {
             service: key.clone(),
             missing,
             why: explain::next(state, key),
-            said: said(state, key),
+            said: recent_messages(state, key),
         })
     };
     services_on(state, cluster)
@@ -62,7 +62,7 @@ fn services_on<'a>(state: &'a State, cluster: &ClusterName) -> impl Iterator<Ite
         .flat_map(|one| state.services_in(&one.name))
 }
 
-fn said(state: &State, key: &ServiceKey) -> Vec<String> {
+fn recent_messages(state: &State, key: &ServiceKey) -> Vec<String> {
     let said = state.service(key).into_iter().flat_map(|one| &one.said);
     said.filter(|one| one.topic != Topic::SteadyState)
         .map(|one| one.message.clone())

@@ -12,18 +12,18 @@ use crate::state::{
 };
 use crate::table::Row;
 
-/// See the module.
+/// The address, ports and services of a task or a Cloud Map instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// The id of the task, or of the Cloud Map instance.
     pub id: String,
     /// The task's own address, or else that of its machine.
     pub address: Ipv4Addr,
-    /// Its health checks pass, or it has none.
+    /// Whether its health checks pass. An endpoint without health checks counts as healthy.
     pub is_healthy: bool,
     /// It is behind a stable address, and has neither passed a health check nor run for `healthy-after`.
     pub is_starting: bool,
-    /// In the order of the task definition.
+    /// The port mappings, in the order of the task definition.
     pub ports: Vec<EndpointPort>,
     /// Its ECS service, then its Cloud Map services.
     pub services: Vec<Registration>,
@@ -63,12 +63,12 @@ pub struct Registry {
     pub port: Option<u16>,
     /// With `container_port`, the mapping whose port is registered.
     pub container_name: Option<String>,
-    /// See `container_name`.
+    /// The container port of the mapping to register.
     pub container_port: Option<u16>,
 }
 
 impl Registry {
-    /// Those of a service revision's document.
+    /// Reads `serviceRegistries` from a service revision's document.
     #[must_use]
     pub fn of_revision(document: &Document) -> Vec<Self> {
         #[derive(Deserialize)]
@@ -104,7 +104,7 @@ impl Registry {
 }
 
 impl Endpoint {
-    /// That of a task which runs, is not stopping, and has an IPv4 address.
+    /// The endpoint of a task, if the task is running, is not stopping, and has an IPv4 address.
     #[must_use]
     pub fn of_task(state: &State, task: &Task) -> Option<Self> {
         if (task.last, task.desired) != (TaskStatus::Running, DesiredStatus::Running) {
@@ -158,7 +158,7 @@ impl Endpoint {
         })
     }
 
-    /// That of an instance of `RegisterInstance`, if it has an IPv4 address.
+    /// The endpoint of a Cloud Map instance added by `RegisterInstance`, if it has an IPv4 address.
     pub(super) fn of_row(row: &Row) -> Option<Self> {
         let cloudmap::Instance {
             attributes,
@@ -183,7 +183,7 @@ impl Endpoint {
     }
 }
 
-/// Loopback means something else in a container, so the gateway stands in for it.
+/// The address of an instance's machine. A loopback address would refer to the container itself, so the gateway is used instead.
 pub(crate) fn host_address(instance: &Instance) -> Option<Ipv4Addr> {
     let address: Ipv4Addr = instance.attribute(ADDRESS_ATTRIBUTE)?.parse().ok()?;
     Some(

@@ -13,14 +13,14 @@ use crate::state::{Instance, State};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NetworkRequest {
-    /// Ids, known or not.
+    /// Subnet ids. The subnets need not exist.
     pub subnets: Vec<String>,
-    /// Ids, known or not.
+    /// Security group ids. The groups need not exist.
     pub security_groups: Vec<String>,
 }
 
 impl NetworkRequest {
-    /// That of a `networkConfiguration`.
+    /// Reads the request from a `networkConfiguration`.
     #[must_use]
     pub fn of(configuration: &serde_json::Value) -> Self {
         let list = |member: &str| {
@@ -38,7 +38,7 @@ impl NetworkRequest {
         }
     }
 
-    /// That of a service revision's document.
+    /// Reads the request from a service revision's document.
     #[must_use]
     pub fn of_revision(document: &Document) -> Self {
         document
@@ -60,7 +60,7 @@ impl NetworkRequest {
 pub struct NetworkNeed {
     /// The known subnets, each with its zone.
     subnets: Vec<(String, String)>,
-    /// All but the address and the subnet.
+    /// The task's network, except for the address and subnet, which depend on the instance.
     template: TaskNetwork,
 }
 
@@ -101,7 +101,8 @@ impl NetworkNeed {
         self.template.is_exclusive
     }
 
-    /// The network of a task on `instance`, after `planned` others of the same plan. It is in a subnet of the instance's zone if one is named.
+    /// The network of a task on `instance`, where the same plan has already placed `planned` tasks. A requested subnet in the
+    /// instance's zone is preferred.
     pub(crate) fn on(&self, instance: &Instance, planned: usize) -> Option<Box<TaskNetwork>> {
         let mut network = self.template.clone();
         network.address = instance
@@ -119,7 +120,7 @@ impl NetworkNeed {
     }
 }
 
-/// The network of a task, for its life.
+/// The network of a task. It never changes after placement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskNetwork {
     /// Absent on an instance without the task network.
@@ -130,12 +131,12 @@ pub struct TaskNetwork {
     pub groups: Vec<String>,
     /// Groups that are unknown, or that its cluster cannot enforce.
     pub unenforced_groups: Vec<String>,
-    /// The task network is its only one, and it publishes no ports on the host.
+    /// Whether the task is attached only to the task network, and publishes no ports on the host.
     pub is_exclusive: bool,
 }
 
 impl TaskNetwork {
-    /// A request that needs the same of an instance.
+    /// Rebuilds a request that has the same placement requirements.
     pub(crate) fn request(&self) -> NetworkRequest {
         NetworkRequest {
             subnets: vec![self.subnet.clone()],

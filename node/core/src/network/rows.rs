@@ -52,7 +52,7 @@ pub fn vpc_of_group(state: &State, id: &str) -> Option<String> {
     Some(state.table().read::<SecurityGroup>(id)?.vpc_id)
 }
 
-/// The group of a task that names none: the default one of the VPC of its first known subnet.
+/// The security group of a task that names no group: the default group of its first known subnet's VPC.
 pub(super) fn default_group(state: &State, subnets: &[String]) -> Option<String> {
     let table = state.table();
     let row = subnets

@@ -28,7 +28,7 @@ impl Default for NetworkSettings {
 }
 
 impl NetworkSettings {
-    /// Names the setting that is invalid, and says why.
+    /// Validates the settings. The error contains the invalid setting's name and the reason.
     pub fn check(&self) -> Result<(), (&'static str, &'static str)> {
         let first = self.range.network();
         let is_reserved =
@@ -85,7 +85,7 @@ impl NetworkSettings {
 pub struct NetworkOffer {
     /// The address at which other instances send it vxlan packets.
     pub host: Ipv4Addr,
-    /// Those of the node that took the registration.
+    /// The settings of the node that received the registration.
     pub settings: NetworkSettings,
 }
 

@@ -1,6 +1,6 @@
 //! The endpoint table: everything that instances need to route, filter and resolve. It is a function of the state.
 //!
-//! Both are persistent maps, so following the state and comparing two tables cost what changed, not what there is.
+//! The state and the table are persistent maps, so updating the table or comparing two tables takes time proportional to the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -111,7 +111,7 @@ pub enum Entry {
     },
     /// An instance that serves load balancers.
     Ingress(IngressInstance),
-    /// The targets of a task or of a row, after its id.
+    /// The id of a task or row, and its targets.
     Targets(String, Vec<Target>),
     /// A task of a service with Service Connect.
     Client(ConnectClient),
@@ -163,7 +163,7 @@ pub struct Rule {
     pub includes_instances: bool,
 }
 
-/// See the module. A clone is cheap.
+/// The entries that instances need to route, filter and resolve traffic. Cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EndpointTable(OrdMap<Key, Arc<Entry>>);
 
@@ -176,7 +176,7 @@ impl EndpointTable {
         table
     }
 
-    /// Turns the table of `before` into that of `after`.
+    /// Updates this table, which was derived from `before`, so that it matches `after`.
     pub fn follow(&mut self, before: &State, after: &State) {
         let mut are_addresses_changed = false;
         for (id, old, new) in changes(&before.instances, &after.instances) {
@@ -230,7 +230,7 @@ impl EndpointTable {
         self.0.contains_key(&Key::Ingress(instance))
     }
 
-    /// The entries that are new or different in this table, and as `None` those that only `older` has.
+    /// The entries that differ from `older`. A removed entry has the value `None`.
     pub fn changes_since<'a>(
         &'a self,
         older: &'a Self,
@@ -283,7 +283,7 @@ impl EndpointTable {
         self.set(Key::Endpoint(id), endpoint.map(Entry::Endpoint));
     }
 
-    /// An entry that is written again would no longer be shared with older tables.
+    /// Writes an entry only if it changed, so that unchanged entries stay shared with older tables.
     fn set(&mut self, key: Key, entry: Option<Entry>) {
         if self.0.get(&key).map(Arc::as_ref) != entry.as_ref() {
             match entry {
@@ -379,7 +379,7 @@ fn cloud_map_name(state: &State, service: &cloudmap::Service) -> Option<Name> {
     })
 }
 
-/// One for each IPv4 range of the rule's prefix list.
+/// Expands a rule into one rule for each IPv4 range of its prefix list.
 fn listed_rules(state: &State, mut stored: SecurityGroupRule) -> Option<Vec<Rule>> {
     let Peer::PrefixListId(id) = &stored.traffic.peer else {
         return None;

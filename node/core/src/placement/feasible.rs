@@ -1,4 +1,4 @@
-//! Filters, in ECS's order: can this instance take the task at all, and with which host ports?
+//! Decides whether an instance can run a task, and assigns its host ports. The filters run in ECS's order.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,21 +18,21 @@ use crate::state::{HostPort, InstanceStatus, VolumeBlock};
 /// Why an instance does not take a task. Printed as ECS's failure reason (RunTask, StartTask).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It is not of the capacity provider.
+    /// The instance does not belong to the capacity provider.
     Capacity(Pool),
-    /// This sticky volume is on that other instance.
+    /// The named sticky volume is on the given other instance.
     Volume(String, InstanceId),
-    /// It has an old copy of this sticky volume, and its agent cannot keep generations apart.
+    /// The instance has an old copy of this sticky volume, and its agent cannot keep generations apart.
     OldCopy(String),
-    /// A sticky volume can be used nowhere now.
+    /// A sticky volume cannot be used on any instance at the moment.
     VolumeBlocked(VolumeBlock),
     /// Its container runtime does not answer.
     RuntimeDown,
-    /// It is DRAINING or INACTIVE.
+    /// The instance is DRAINING or INACTIVE.
     NotActive,
     /// Its agent is not connected.
     AgentDisconnected,
-    /// It came back with less than its tasks hold.
+    /// The instance registered again with fewer resources than its tasks reserve.
     Overcommitted,
     /// Too little CPU.
     Cpu,
@@ -46,11 +46,11 @@ pub enum Refusal {
     Gpu,
     /// Every address of its subnet is taken.
     Addresses(Ipv4Net),
-    /// It lacks this attribute.
+    /// The instance lacks this attribute.
     Attribute(String),
-    /// The expression of a `memberOf` constraint does not hold of it.
+    /// The instance does not satisfy a `memberOf` constraint.
     MemberOf(Expression),
-    /// It has a task of the group already.
+    /// The instance already has a task of the group.
     DistinctInstance,
 }
 
@@ -72,10 +72,10 @@ impl Refusal {
                 host.protocol.as_str()
             ),
             Self::Overcommitted => {
-                "Its tasks hold more than it has since it was registered again.".to_owned()
+                "The container instance registered again with fewer resources than its tasks reserve.".to_owned()
             }
             Self::Capacity(pool) => {
-                format!("The container instance is not of capacity provider {pool}.")
+                format!("The container instance does not belong to capacity provider {pool}.")
             }
             Self::Volume(name, holder) => {
                 format!("The sticky volume {name} is on container instance {holder}.")
@@ -122,9 +122,9 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The host ports the task would get here, or the first reason against it.
+/// Returns the host ports that the task would get on this instance, or the first filter that fails.
 ///
-/// What it says never changes back within a plan: an instance that takes no more is not asked again.
+/// Within a plan a refusal is final, so callers do not check a refused instance again.
 pub(super) fn fit(
     problem: &Problem<'_>,
     candidate: &Candidate<'_>,
@@ -138,14 +138,14 @@ pub(super) fn fit(
     Ok(ports)
 }
 
-/// Whether provider, agent, attributes and amounts allow one more task: what can be said cheaply of every instance.
+/// Checks only the provider, agent, attributes and resource amounts. This is cheap enough to run on every instance.
 pub(super) fn has_room(problem: &Problem<'_>, candidate: &Candidate<'_>) -> bool {
     check_pool(problem, candidate).is_ok()
         && check_agent(candidate).is_ok()
         && check_resources(candidate, problem.need).is_ok()
 }
 
-/// Comes first: what other instances lack is no reason.
+/// Checks sticky volumes and the capacity provider. This runs first, because the resources of an ineligible instance are irrelevant.
 fn check_pool(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Refusal> {
     let mut volumes = problem.need.volumes.iter();
     if let Some((name, holder)) = volumes.find(|(_, holder)| *holder != candidate.instance.id) {
@@ -237,7 +237,7 @@ fn check_constraints(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result
     Ok(())
 }
 
-/// Static ports as asked, then dynamic ones: the next free behind the port that was given last.
+/// Assigns the requested static ports, then dynamic ports. Each dynamic port is the next free port after the last one assigned.
 fn host_ports(candidate: &Candidate<'_>, wanted: &[PortSpec]) -> Result<Vec<HostPort>, Refusal> {
     let mut mine: BTreeSet<HostPort> = BTreeSet::new();
     for spec in wanted.iter().filter(|spec| spec.host_port != 0) {

@@ -1,11 +1,11 @@
-//! Where the tasks of a problem's group are.
+//! Counts the existing tasks of a placement problem's task group, by instance and by zone.
 
 use super::problem::Problem;
 use crate::ids::InstanceId;
 use crate::state::hosting::group_in;
 use crate::state::{Group, GroupZone};
 
-/// The group of a problem, as the state has it: tasks that are not STOPPED.
+/// The tasks of the problem's group that are not STOPPED.
 #[derive(Clone, Copy)]
 pub(super) struct GroupTasks<'a>(Option<&'a Group>);
 
@@ -16,7 +16,7 @@ impl<'a> GroupTasks<'a> {
         Self(placement_index.and_then(|placement_index| placement_index.groups.get(&*group)))
     }
 
-    /// How many are on an instance.
+    /// The number of the group's tasks on an instance.
     pub(super) fn on(self, instance: InstanceId) -> u32 {
         self.0
             .and_then(|group| group.on.get(&instance))
@@ -24,7 +24,7 @@ impl<'a> GroupTasks<'a> {
             .unwrap_or(0)
     }
 
-    /// Those in a zone.
+    /// The group's tasks in a zone.
     pub(super) fn in_zone(self, zone: &str) -> Option<&'a GroupZone> {
         self.0?.zones.get(zone)
     }

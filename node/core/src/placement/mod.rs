@@ -1,7 +1,12 @@
-//! Where tasks go, and if nowhere, why: the placement engine. Pure; every choice ends in a tie-break by id.
+//! The placement engine, which chooses instances for tasks or explains why none fits. It is pure and deterministic.
 //!
-//! Order as ECS documents it: instances that can take the task at all, then the best of them: those that it does not avoid, strategies in their order, each
-//! narrowing what the one before left, then the fewest tasks of the same group, the most memory and CPU left, the lowest id.
+//! As ECS documents, it first filters the instances that can run the task. It then ranks them by these criteria, in order:
+//!
+//! 1. Instances that the task does not avoid (it avoids impaired instances and recent start failures).
+//! 2. The placement strategies, each breaking the ties of the previous strategy.
+//! 3. The fewest tasks of the same group.
+//! 4. The most free memory, then the most free CPU.
+//! 5. The lowest instance id.
 
 mod expression;
 mod feasible;
@@ -24,14 +29,14 @@ pub use problem::{Need, Placement, Plan, Problem, Refused};
 pub use rules::{
     CONSTRAINTS_MAX, Constraint, Measure, Over, RuleError, Rules, STRATEGIES_MAX, Strategy, ZONE,
 };
-pub use score::{Score, lot};
-pub use share::{ProviderRequest, Shared, share};
+pub use score::{Score, random_score};
+pub use share::{ProviderPlacement, ProviderRequest, share};
 pub use why::{Advantage, Row, Why, Winner, why, why_after};
 
 use groups::GroupTasks;
 use problem::Candidate;
 
-/// Places up to `problem.count` tasks, one by one, each seeing those before it.
+/// Places up to `problem.count` tasks one by one. Each placement accounts for the earlier placements.
 #[must_use]
 pub fn place(problem: &Problem<'_>) -> Plan {
     let placed = find(problem);
@@ -43,7 +48,7 @@ pub fn place(problem: &Problem<'_>) -> Plan {
     Plan { placed, refused }
 }
 
-/// The same without the reasons for unplaced tasks, which cost a visit to every instance.
+/// Places tasks like [`place`], but omits the reasons for unplaced tasks, which require visiting every instance.
 pub(crate) fn find(problem: &Problem<'_>) -> Vec<Placement> {
     walk::place(problem).unwrap_or_else(|| scan::place(problem))
 }
@@ -56,7 +61,7 @@ pub fn place_on(
     place_beside(problem, instance, &[])
 }
 
-/// The same beside what the plan has `placed` there already: StartTask may name an instance more than once.
+/// Places a task on a given instance, accounting for the tasks already `placed`. StartTask may name an instance more than once.
 pub fn place_beside(
     problem: &Problem<'_>,
     instance: &crate::state::Instance,
@@ -70,7 +75,7 @@ pub fn place_beside(
     Ok(candidate.take(problem.need, ports))
 }
 
-/// Why each instance takes no more once `placed` are there.
+/// Explains why each instance cannot accept another task after `placed`.
 fn refusals(problem: &Problem<'_>, placed: &[Placement]) -> Vec<Refused> {
     let mut planned = std::collections::BTreeMap::new();
     for one in placed {
@@ -79,9 +84,9 @@ fn refusals(problem: &Problem<'_>, placed: &[Placement]) -> Vec<Refused> {
             .or_insert_with(Vec::new)
             .push(one);
     }
-    let mates = GroupTasks::of(problem);
+    let group_tasks = GroupTasks::of(problem);
     let refusal = |instance: &crate::state::Instance| {
-        let mut candidate = Candidate::new(instance, mates.on(instance.id));
+        let mut candidate = Candidate::new(instance, group_tasks.on(instance.id));
         for one in planned.get(&instance.id).into_iter().flatten() {
             candidate.take(problem.need, one.ports.clone());
         }

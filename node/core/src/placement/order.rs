@@ -1,4 +1,4 @@
-//! From a placement to a task that can be started: ids, containers and ports, all decided.
+//! Turns a placement into a complete [`NewTask`], with its ids, containers and ports.
 
 use super::Placement;
 use crate::command::{NewContainer, NewTask, NewWaiting, Reservation, TaskDemand};
@@ -7,33 +7,33 @@ use crate::ids::{ClusterName, ProviderName};
 use crate::mint::IdGenerator;
 use crate::state::{HostPort, PortBinding, TaskDefinition};
 
-/// Tasks of one kind, ready to be placed.
+/// The parameters that the tasks of one launch share.
 #[derive(Clone, Copy, Debug)]
 pub struct Order<'a> {
-    /// Where they live.
+    /// The tasks' cluster.
     pub cluster: &'a ClusterName,
-    /// What they run.
+    /// The task definition.
     pub definition: &'a TaskDefinition,
-    /// The same, with overrides worked in.
+    /// The task definition with the overrides applied.
     pub launch: &'a Launch,
     /// TaskOverride, verbatim.
     pub overrides: &'a Document,
-    /// Their group.
+    /// The task group.
     pub group: &'a str,
     /// `startedBy`; empty if it was not given.
     pub started_by: &'a str,
-    /// Their tags.
+    /// The tasks' tags.
     pub tags: &'a Tags,
     /// EC2, EXTERNAL or FARGATE.
     pub launch_type: &'a str,
-    /// The capacity provider they go to, if they go to one.
+    /// The capacity provider, if any.
     pub provider: Option<&'a ProviderName>,
     /// enableExecuteCommand.
     pub enable_execute_command: bool,
 }
 
 impl<'a> Order<'a> {
-    /// The same with a capacity provider.
+    /// Returns a copy that uses the given capacity provider.
     #[must_use]
     pub fn with(&self, provider: &'a ProviderName) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// The task that goes where `placed` says.
+    /// Builds the task for a placement.
     #[must_use]
     pub fn task(&self, placed: &Placement, mint: &mut IdGenerator) -> NewTask {
         let mut ports = placed.ports.iter().copied();
@@ -79,7 +79,7 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// For a waiting task without a service.
+    /// Builds a standalone task that waits for capacity.
     #[must_use]
     pub fn waiting(&self, wish: TaskDemand, mint: &mut IdGenerator) -> NewWaiting {
         let containers = self.launch.containers.iter();

@@ -5,9 +5,9 @@ use std::fmt;
 use crate::ids::ProviderName;
 use crate::state::{Instance, State};
 
-/// Attribute: the capacity provider that an instance is for.
+/// The attribute that assigns an instance to a capacity provider.
 pub const PROVIDER: &str = "quorate.capacity-provider";
-/// Attribute: the Auto Scaling group that an instance is of. Only looked at where the other is not there.
+/// The attribute that names an instance's Auto Scaling group. It is used only if [`PROVIDER`] is not set.
 pub const GROUP: &str = "quorate.auto-scaling-group";
 
 /// The instances of a capacity provider.
@@ -18,7 +18,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Those of a provider that is there.
+    /// The pool of a provider, if the provider exists.
     #[must_use]
     pub fn of(state: &State, provider: &ProviderName) -> Option<Self> {
         let made = state.provider(provider);
@@ -28,7 +28,7 @@ impl Pool {
         })
     }
 
-    /// Those that launch type FARGATE takes.
+    /// The pool for launch type FARGATE.
     #[must_use]
     pub fn fargate() -> Self {
         Self {
@@ -37,7 +37,7 @@ impl Pool {
         }
     }
 
-    /// Those that a task may run on, by its provider or else by its launch type; `None`: any.
+    /// The pool that a task is restricted to by its provider, or else by its launch type. `None` means any instance.
     #[must_use]
     pub fn binding(
         state: &State,
@@ -55,13 +55,13 @@ impl Pool {
         self.provider.is_reserved()
     }
 
-    /// Whether the instance is one of them: marked for it or, where the provider is ECS's own, for none.
+    /// Whether the instance is in the pool. Fargate pools also include instances that are assigned to no provider.
     #[must_use]
     pub fn has(&self, instance: &Instance) -> bool {
         self.is_marked(instance) || self.provider.is_reserved() && is_free(instance)
     }
 
-    /// Whether the instance is marked for it.
+    /// Whether the instance's attributes explicitly assign it to this pool.
     #[must_use]
     pub fn is_marked(&self, instance: &Instance) -> bool {
         match (mark(instance, PROVIDER), mark(instance, GROUP)) {

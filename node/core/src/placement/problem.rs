@@ -15,19 +15,19 @@ use crate::version::StateVersion;
 /// A placement problem: `count` tasks of one kind, in one cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Problem<'a> {
-    /// The state to look at; what is reserved in it is reserved.
+    /// The state, with all existing reservations.
     pub state: &'a State,
-    /// Whose instances.
+    /// The tasks' cluster.
     pub cluster: &'a ClusterName,
     /// What each task needs.
     pub need: &'a Need,
-    /// Tasks of the same group are kept apart.
+    /// The task group. Placement spreads tasks of the same group.
     pub group: &'a str,
     /// Constraints and strategies.
     pub rules: &'a Rules,
     /// The seed of the strategy `random`.
     pub seed: u64,
-    /// How many.
+    /// The number of tasks to place.
     pub count: usize,
 }
 
@@ -36,7 +36,7 @@ pub struct Problem<'a> {
 pub struct Need {
     /// CPU units.
     pub cpu_units: u64,
-    /// MiB.
+    /// Memory in MiB.
     pub memory_mib: u64,
     /// GPUs.
     pub gpus: u64,
@@ -50,13 +50,13 @@ pub struct Need {
     pub old_copies: Vec<(String, InstanceId)>,
     /// Its sticky volumes that are not tied and exist already, each with the instances that have the newest copy.
     pub unclaimed_copies: Vec<(String, Vec<InstanceId>)>,
-    /// Set while one of its sticky volumes can be used nowhere.
+    /// Set while one of the task's sticky volumes cannot be used on any instance.
     pub volume_block: Option<VolumeBlock>,
-    /// Instances that it goes to only if no other can take it.
+    /// Instances to use only if no other instance can run the task.
     pub avoided: BTreeSet<InstanceId>,
-    /// Set for an `awsvpc` task, which takes an address on an instance that has them.
+    /// Set for an `awsvpc` task, which needs a free address if its instance is on the task network.
     pub network: Option<NetworkNeed>,
-    /// The other cluster whose instances it takes if it is a Fargate task; see [`State::fargate_host`].
+    /// The other cluster whose instances run the task if it is a Fargate task. See [`State::fargate_host`].
     pub fargate_host: Option<ClusterName>,
 }
 
@@ -159,12 +159,12 @@ impl Need {
     }
 }
 
-/// What came of a problem.
+/// The result of placement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Where tasks go; as many as asked for, or fewer.
+    /// The placements. There may be fewer than requested.
     pub placed: Vec<Placement>,
-    /// If fewer: why each instance takes no more, by id.
+    /// If some tasks were not placed, the reason for each instance, ordered by instance id.
     pub refused: Vec<Refused>,
 }
 
@@ -179,12 +179,12 @@ pub struct Placement {
     pub network: Option<Box<TaskNetwork>>,
 }
 
-/// An instance that takes no (more) tasks.
+/// An instance that cannot accept another task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// Which.
+    /// The container instance.
     pub instance: InstanceId,
-    /// Why.
+    /// The reason.
     pub why: Refusal,
 }
 
@@ -216,9 +216,9 @@ pub(super) struct Candidate<'a> {
     pub(super) gpus_free: u64,
     /// Tasks of the problem's group, this plan's included.
     pub(super) same_group: u32,
-    /// Those of this plan.
+    /// The number of tasks that this plan has placed on the instance.
     pub(super) planned: u32,
-    /// Ports that this plan took, beyond those of the instance.
+    /// The ports that this plan has assigned, in addition to the instance's reserved ports.
     pub(super) ports_taken: BTreeSet<HostPort>,
     pub(super) cursor: u16,
     /// Tasks of this plan, each of which took the next free address if it needs one.
@@ -240,7 +240,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Puts a task on it.
+    /// Places a task on the instance, and subtracts its resources.
     pub(super) fn take(&mut self, need: &Need, ports: Vec<HostPort>) -> Placement {
         self.cpu_units_free -= need.cpu_units;
         self.memory_mib_free -= need.memory_mib;

@@ -6,14 +6,14 @@ use super::expression::{Expression, ExpressionError};
 use super::pool::Pool;
 use crate::documents::{DefinitionSpec, ServiceConstraint, ServiceStrategy};
 
-/// ECS: constraints of one call, and of one definition.
+/// ECS's limit on constraints per call and per task definition.
 pub const CONSTRAINTS_MAX: usize = 10;
-/// ECS: strategies of one call.
+/// ECS's limit on strategies per call.
 pub const STRATEGIES_MAX: usize = 5;
-/// ECS's attribute for where an instance stands.
+/// ECS's attribute for an instance's Availability Zone.
 pub const ZONE: &str = "ecs.availability-zone";
 
-/// ECS's attribute for what an instance's processor is.
+/// ECS's attribute for an instance's CPU architecture.
 const ARCHITECTURE: &str = "ecs.cpu-architecture";
 
 /// Where tasks may go.
@@ -23,18 +23,18 @@ pub enum Constraint {
     DistinctInstance,
     /// Instances for which the expression holds.
     MemberOf(Expression),
-    /// Instances of a capacity provider. No caller says so; it follows from what the tasks are launched on.
+    /// Instances of a capacity provider. This constraint is derived from the launch type or provider; callers cannot specify it.
     Capacity(Pool),
 }
 
-/// Which of the instances that could take a task is best. Each strategy narrows what the one before it left.
+/// Ranks the instances that can run a task. Each strategy breaks the ties of the previous strategy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Strategy {
-    /// The fewest tasks of the group.
+    /// Prefer the location with the fewest tasks of the group.
     Spread(Over),
-    /// The least left of what is measured.
+    /// Prefer the instance with the least of this resource left.
     Binpack(Measure),
-    /// By lot, drawn with the problem's seed.
+    /// Choose randomly, using the problem's seed.
     Random,
 }
 
@@ -43,7 +43,7 @@ pub enum Strategy {
 pub enum Over {
     /// Instances (`instanceId`, `host`).
     Instance,
-    /// Values of an attribute; instances without it, and those where it is empty, stand together.
+    /// Values of an attribute. Instances where it is missing or empty form one group.
     Attribute(String),
 }
 
@@ -59,9 +59,9 @@ pub enum Measure {
 /// The constraints and strategies of one problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// All of them have to hold.
+    /// The constraints, all of which must hold.
     pub constraints: Vec<Constraint>,
-    /// In order. After them, and where there is none, the published tie-break decides.
+    /// The strategies, in priority order. The documented tie-break resolves any remaining ties.
     pub strategies: Vec<Strategy>,
 }
 
@@ -94,7 +94,7 @@ pub enum RuleError {
 }
 
 impl Constraint {
-    /// From the API's members; an empty expression is none.
+    /// Parses a constraint from the API's members. An empty expression counts as absent.
     pub fn parse(kind: &str, expression: &str) -> Result<Self, RuleError> {
         match kind {
             "distinctInstance" if expression.is_empty() => Ok(Self::DistinctInstance),
@@ -107,7 +107,7 @@ impl Constraint {
 }
 
 impl Rules {
-    /// The same from the API's members, as services, waiting tasks and decisions keep them.
+    /// Parses the textual rules that services, waiting tasks and commands store, and combines them with the definition's rules.
     pub fn read(
         definition: &DefinitionSpec,
         constraints: &[ServiceConstraint],
@@ -151,7 +151,7 @@ impl Rules {
 }
 
 impl Rules {
-    /// The same on the instances of a capacity provider.
+    /// Returns these rules restricted to the instances of a capacity provider.
     #[must_use]
     pub fn within(&self, pool: Pool) -> Self {
         let own = self.constraints.iter().cloned();
@@ -170,7 +170,7 @@ fn of_architecture(wanted: &str) -> String {
 }
 
 impl Strategy {
-    /// From the API's members; an empty field is none.
+    /// Parses a strategy from the API's members. An empty field counts as absent.
     pub fn parse(kind: &str, field: &str) -> Result<Self, RuleError> {
         let wrong = |strategy| {
             Err(RuleError::Field {
@@ -195,14 +195,14 @@ impl Strategy {
         }
     }
 
-    /// What ECS does for services that name no strategy: the poorest zone, then (by the tie-break) the fewest of the group.
+    /// ECS's default for services: the zone with the fewest tasks of the group. The tie-break then prefers the instance with the fewest.
     #[must_use]
     pub fn of_services() -> Vec<Self> {
         vec![Self::Spread(Over::Attribute(ZONE.to_owned()))]
     }
 }
 
-/// As people write it; not what the API takes.
+/// A human-readable form, which the API does not accept.
 impl fmt::Display for Constraint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -213,7 +213,7 @@ impl fmt::Display for Constraint {
     }
 }
 
-/// As people write it; not what the API takes.
+/// A human-readable form, which the API does not accept.
 impl fmt::Display for Strategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -15,43 +15,44 @@ use crate::state::HostPort;
 
 /// Places as many tasks as fit, up to the problem's count.
 pub(super) fn place(problem: &Problem<'_>) -> Vec<Placement> {
-    let mut floor = Floor::new(problem);
+    let mut scan = Scan::new(problem);
     let mut placed = Vec::new();
     while placed.len() < problem.count {
-        let Some(best) = floor.best() else { break };
-        placed.push(floor.take(best));
+        let Some(best) = scan.best() else { break };
+        placed.push(scan.take(best));
     }
     placed
 }
 
-struct Floor<'a> {
+/// The working state of one scan.
+struct Scan<'a> {
     problem: &'a Problem<'a>,
     candidates: Vec<Candidate<'a>>,
     classes: Vec<Class>,
-    /// Classes by the score that their best instance had when it was last evaluated. It can only have fallen since: other placements make it worse,
-    /// and the class that takes a task is ranked again.
+    /// Classes, ordered by their best instance's score at its last evaluation. A stale score can only be too good: other
+    /// placements make a class worse, and the class that takes a task is ranked again.
     ranks: BinaryHeap<Reverse<(Score, usize)>>,
     spreads: Spreads<'a>,
 }
 
 /// Instances that share the values of attributes, the best first.
 struct Class {
-    /// Which value of each attribute.
+    /// The index of the class's value for each attribute.
     values: Vec<usize>,
-    /// Scores without what is common to the class, and whose they are.
+    /// Each candidate's score and index. The score omits the part that the whole class shares.
     waiting: BinaryHeap<Reverse<(Score, usize)>>,
-    /// The ports that the first would get, once that is known.
+    /// The ports that a task would get on the best instance, once computed.
     ports_of_first: Option<Vec<HostPort>>,
 }
 
-impl<'a> Floor<'a> {
+impl<'a> Scan<'a> {
     fn new(problem: &'a Problem<'a>) -> Self {
-        let mates = GroupTasks::of(problem);
+        let group_tasks = GroupTasks::of(problem);
         let mut spreads = Spreads::new(problem);
         let mut by_values: BTreeMap<Vec<usize>, Vec<Reverse<(Score, usize)>>> = BTreeMap::new();
         let mut candidates = Vec::new();
         for instance in problem.live() {
-            let candidate = Candidate::new(instance, mates.on(instance.id));
+            let candidate = Candidate::new(instance, group_tasks.on(instance.id));
             let values = spreads.count(&candidate);
             if feasible::has_room(problem, &candidate) {
                 let score = score::of(problem, &candidate, |_| 0);
@@ -65,30 +66,30 @@ impl<'a> Floor<'a> {
             waiting: scores.into(),
             ports_of_first: None,
         });
-        let mut floor = Self {
+        let mut scan = Self {
             classes: classes.collect(),
             ranks: BinaryHeap::new(),
             problem,
             candidates,
             spreads,
         };
-        (0..floor.classes.len()).for_each(|class| floor.rank(class));
-        floor
+        (0..scan.classes.len()).for_each(|class| scan.rank(class));
+        scan
     }
 
-    /// The class whose first is the best of all; it is out of the ranks then.
+    /// Removes the class with the best instance from `ranks`, and returns it.
     fn best(&mut self) -> Option<usize> {
         loop {
-            let Reverse((was_worth, class)) = self.ranks.pop()?;
-            self.classes[class].settle(self.problem, &self.candidates);
-            if self.worth(class) == Some(was_worth) {
+            let Reverse((ranked_score, class)) = self.ranks.pop()?;
+            self.classes[class].skip_unfit(self.problem, &self.candidates);
+            if self.best_score(class) == Some(ranked_score) {
                 return Some(class);
             }
             self.rank(class);
         }
     }
 
-    fn worth(&self, class: usize) -> Option<Score> {
+    fn best_score(&self, class: usize) -> Option<Score> {
         let class = &self.classes[class];
         let Reverse((mut score, _)) = *class.waiting.peek()?;
         self.spreads.complete(&mut score, &class.values);
@@ -96,9 +97,9 @@ impl<'a> Floor<'a> {
     }
 
     fn rank(&mut self, class: usize) {
-        let worth = self.worth(class);
+        let best_score = self.best_score(class);
         self.ranks
-            .extend(worth.map(|worth| Reverse((worth, class))));
+            .extend(best_score.map(|best_score| Reverse((best_score, class))));
     }
 
     fn take(&mut self, place: usize) -> Placement {
@@ -118,8 +119,8 @@ impl<'a> Floor<'a> {
 }
 
 impl Class {
-    /// Drops those from the front that the task does not fit on: they will not take it later either.
-    fn settle(&mut self, problem: &Problem<'_>, candidates: &[Candidate<'_>]) {
+    /// Pops candidates until the task fits on the best one. A popped instance cannot fit later in the plan either.
+    fn skip_unfit(&mut self, problem: &Problem<'_>, candidates: &[Candidate<'_>]) {
         while self.ports_of_first.is_none()
             && let Some(Reverse((_, first))) = self.waiting.peek()
         {
@@ -131,7 +132,7 @@ impl Class {
     }
 }
 
-/// How many tasks of the group are where each value of each attribute is.
+/// The number of the group's tasks for each value of each spread attribute.
 struct Spreads<'a> {
     /// The strategies that spread over an attribute, and their places in the list.
     over: Vec<(usize, &'a str)>,
@@ -156,7 +157,7 @@ impl<'a> Spreads<'a> {
         }
     }
 
-    /// Counts an instance's tasks in, and says which values it has.
+    /// Adds an instance's tasks to the counts, and returns the indexes of its attribute values.
     fn count(&mut self, candidate: &Candidate<'a>) -> Vec<usize> {
         let mut values = Vec::with_capacity(self.over.len());
         for (which, (_, name)) in self.over.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Which of several fitting instances is best: the least score. Its parts and their order are published in `docs/scheduling.md`.
+//! Scores the instances that can run a task. The lowest score wins. The manual's page on scheduling documents the parts and their order.
 
 use std::cmp::Reverse;
 
@@ -6,13 +6,13 @@ use super::problem::{Candidate, Problem};
 use super::rules::{Measure, Over, STRATEGIES_MAX, Strategy};
 use crate::ids::InstanceId;
 
-/// Compared member by member, in this order.
+/// An instance's score. Scores are compared field by field, in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
     /// The instance is impaired, or a task of the same revision has just failed to start there.
     pub is_avoided: bool,
-    /// What each strategy says, in the problem's order; 0 where there is none. A spread says how many tasks of the group are there,
-    /// binpack how much would be left, random the lot.
+    /// The value for each strategy, in order, padded with 0. `spread` counts the group's tasks at the location, `binpack` gives
+    /// the resource that would be left, and `random` gives a random draw.
     pub by_strategy: [u64; STRATEGIES_MAX],
     /// Tie-break: tasks of the group on the instance.
     pub same_group: u32,
@@ -24,8 +24,8 @@ pub struct Score {
     pub id: InstanceId,
 }
 
-/// The score of an instance that the task fits on. `spread` says how many tasks of the group are where the instance is, for the
-/// strategy of that place in the list, if it spreads over an attribute.
+/// Scores an instance on which the task fits. For a strategy that spreads over an attribute, `spread` maps the strategy's index
+/// to the number of the group's tasks that share the instance's attribute value.
 pub(super) fn of(
     problem: &Problem<'_>,
     candidate: &Candidate<'_>,
@@ -41,7 +41,9 @@ pub(super) fn of(
             Strategy::Spread(Over::Attribute(_)) => spread(place),
             Strategy::Binpack(Measure::Cpu) => cpu_units_left,
             Strategy::Binpack(Measure::Memory) => memory_mib_left,
-            Strategy::Random => lot(problem.seed, candidate.instance.id, candidate.planned),
+            Strategy::Random => {
+                random_score(problem.seed, candidate.instance.id, candidate.planned)
+            }
         };
     }
     Score {
@@ -54,34 +56,34 @@ pub(super) fn of(
     }
 }
 
-/// The strategies that are looked at: callers refuse more.
+/// The first [`STRATEGIES_MAX`] strategies. Callers reject longer lists.
 pub(super) fn strategies<'a>(
     problem: &Problem<'a>,
 ) -> impl Iterator<Item = &'a Strategy> + use<'a> {
     problem.rules.strategies.iter().take(STRATEGIES_MAX)
 }
 
-/// The lot of an instance on which the plan has put `planned` tasks; the lowest wins.
+/// The `random` strategy's score for an instance on which the plan has placed `planned` tasks. The lowest score wins.
 ///
-/// It is the sum of so many draws and one more, each made of the seed, the id and its number, and each distributed (nearly)
-/// exponentially: so every task is equally likely to go to any of the instances, whatever went before.
+/// The score is the sum of `planned + 1` nearly exponential draws, each derived from the seed, the instance id and the draw's
+/// number. Every task is therefore equally likely to go to any instance, regardless of earlier placements.
 #[must_use]
-pub fn lot(seed: u64, instance: InstanceId, planned: u32) -> u64 {
+pub fn random_score(seed: u64, instance: InstanceId, planned: u32) -> u64 {
     let id = instance.as_u128();
     let own = mixed(mixed(seed ^ id as u64) ^ (id >> 64) as u64);
     (0..=u64::from(planned))
-        .map(|number| waited(mixed(own ^ number)))
+        .map(|number| exponential(mixed(own ^ number)))
         .sum()
 }
 
-/// Minus the binary logarithm of a uniform draw, in units of 2^-32: whole part exact, the rest by a straight line.
-fn waited(draw: u64) -> u64 {
+/// Approximates `-log2` of a uniform draw, in units of 2^-32. The integer part is exact, and the fraction is interpolated linearly.
+fn exponential(draw: u64) -> u64 {
     let whole = draw.leading_zeros();
     let fraction = draw.checked_shl(whole + 1).unwrap_or(0) >> 32;
     (u64::from(whole) << 32) + (u64::from(u32::MAX) - fraction)
 }
 
-/// SplitMix64's output function: each bit of the number stirs all others.
+/// SplitMix64's output function, in which every input bit affects every output bit.
 fn mixed(number: u64) -> u64 {
     let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -100,7 +102,7 @@ mod tests {
             let mut planned = [0; 4];
             for _ in 0..10 {
                 let of = |place: &usize| {
-                    lot(
+                    random_score(
                         seed,
                         InstanceId::from_u128(instances[*place]),
                         planned[*place],

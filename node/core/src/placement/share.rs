@@ -7,12 +7,13 @@ use crate::documents::StrategyItem;
 use crate::ids::ProviderName;
 use crate::mint::IdGenerator;
 
-/// How many of `count` new tasks each provider of the strategy gets that has `have` of them: first what its base says, then each
-/// task to the one that would have the least for its weight with it; of equals, the first in the list.
+/// Distributes `count` new tasks among a strategy's providers, which already have the task counts in `have`.
 ///
-/// One alone gets all, also with a weight of 0: that is what callers have who name one and no weight.
+/// Bases are filled first. Each further task goes to the provider that would then have the fewest tasks relative to its weight.
+/// Ties go to the first provider in the list. Each provider therefore gets at least its share, rounded down, and any multiple of
+/// the total weight is distributed exactly.
 ///
-/// So each has at least its part, rounded down, and every sum of the weights is shared out exactly.
+/// A single provider gets all tasks even with a weight of 0, which is the weight when a caller omits it.
 #[must_use]
 pub fn share(strategy: &[StrategyItem], have: &[usize], count: usize) -> Vec<usize> {
     let weight = |place: usize| match strategy {
@@ -44,38 +45,38 @@ pub fn share(strategy: &[StrategyItem], have: &[usize], count: usize) -> Vec<usi
     gets
 }
 
-/// Tasks to be shared out.
+/// A request to place tasks by a capacity provider strategy.
 #[derive(Clone, Copy, Debug)]
 pub struct ProviderRequest<'a> {
-    /// What they need, without a provider.
+    /// The placement problem, not yet restricted to a provider.
     pub problem: Problem<'a>,
-    /// What they are, without a provider.
+    /// The tasks' parameters, without a provider.
     pub order: Order<'a>,
     /// The providers and their weights.
     pub strategy: &'a [StrategyItem],
-    /// How many each has already.
+    /// The number of tasks that each provider already has.
     pub have: &'a [usize],
     /// The most tasks to place now. A full provider's tasks do not count, so that it blocks no other.
     pub most: usize,
 }
 
-/// What came of it.
+/// The result of placing a [`ProviderRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shared {
+pub struct ProviderPlacement {
     /// Tasks that found room.
     pub tasks: Vec<NewTask>,
-    /// How many did not, with which provider.
+    /// The number of unplaced tasks for each provider that lacks capacity.
     pub short: Vec<(ProviderName, usize)>,
     /// Why instances took no more, provider by provider.
     pub refused: Vec<Refused>,
 }
 
 impl ProviderRequest<'_> {
-    /// Places each provider's part on its instances, each part seeing those before it.
+    /// Places each provider's share on its instances, accounting for the shares placed before it.
     #[must_use]
-    pub fn place(&self, mint: &mut IdGenerator) -> Shared {
+    pub fn place(&self, mint: &mut IdGenerator) -> ProviderPlacement {
         let mut view = self.problem.state.clone();
-        let mut shared = Shared::default();
+        let mut shared = ProviderPlacement::default();
         let counts = share(self.strategy, self.have, self.problem.count);
         let parts = self.strategy.iter().zip(counts);
         for (item, gets) in parts {
@@ -101,7 +102,7 @@ impl ProviderRequest<'_> {
             if tasks.len() < count {
                 shared.short.push((provider.clone(), gets - tasks.len()));
             }
-            apply::foresee(&mut view, &tasks);
+            apply::start_in_view(&mut view, &tasks);
             shared.tasks.extend(tasks);
             shared.refused.extend(plan.refused);
         }

@@ -15,13 +15,14 @@ use super::score::{self, Score};
 use crate::ids::InstanceId;
 use crate::state::{Free, GroupZone, HostPort, Instance, State, ZoneMap};
 
-/// A level of so many instances is sorted; of a larger one, the best is soon met on the way through all.
+/// A level with at most this many instances is sorted. For a larger level, walking the zone's index finds the best instance quickly.
 const SMALL_LEVEL: usize = 16;
 
-/// Places as many tasks as fit, up to the problem's count; nothing for rules that are beyond it.
+/// Places as many tasks as fit, up to the problem's count. Returns `None` if this algorithm does not support the rules.
 pub(super) fn place(problem: &Problem<'_>) -> Option<Vec<Placement>> {
     // The index does not order instances by whether a task avoids them.
-    let by_zone = shape(&problem.rules.strategies).filter(|_| problem.need.avoided.is_empty())?;
+    let by_zone =
+        spreads_by_zone(&problem.rules.strategies).filter(|_| problem.need.avoided.is_empty())?;
     let mut zones = Zone::all(problem, by_zone);
     // A task changes scores only in its own zone.
     let best = zones.iter_mut().enumerate();
@@ -39,8 +40,8 @@ pub(super) fn place(problem: &Problem<'_>) -> Option<Vec<Placement>> {
     Some(placed)
 }
 
-/// Whether zones come first, if the strategies say no more than that and what the tie-break says anyway.
-fn shape(strategies: &[Strategy]) -> Option<bool> {
+/// Whether the strategies spread over zones first. Returns `None` if they need more than a zone spread and the default tie-break.
+fn spreads_by_zone(strategies: &[Strategy]) -> Option<bool> {
     let is_zone = |strategy: &Strategy| match strategy {
         Strategy::Spread(Over::Attribute(name)) => name == ZONE,
         Strategy::Spread(Over::Instance) | Strategy::Binpack(_) | Strategy::Random => false,
@@ -65,26 +66,26 @@ struct Zone<'a> {
     touched: BinaryHeap<Reverse<(Score, usize)>>,
     ports_of_first: Option<Vec<HostPort>>,
     untouched: Untouched<'a>,
-    /// The best of those, which fits, and the ports it would give.
+    /// The best untouched instance on which the task fits, with the ports that the task would get.
     fresh: Option<(Score, Candidate<'a>, Vec<HostPort>)>,
 }
 
 impl<'a> Zone<'a> {
     fn all(problem: &Problem<'a>, by_zone: bool) -> Vec<Self> {
-        let mates = GroupTasks::of(problem);
+        let group_tasks = GroupTasks::of(problem);
         let placement_index = problem.state.placement_index(problem.host());
         let zones = placement_index
             .into_iter()
             .flat_map(|placement_index| placement_index.zones.iter());
         let zones = zones.map(|(zone, free)| {
-            let group = mates.in_zone(zone);
+            let group = group_tasks.in_zone(zone);
             Zone {
                 by_zone,
                 tasks: group.map_or(0, |group| group.tasks),
                 candidates: Vec::new(),
                 touched: BinaryHeap::new(),
                 ports_of_first: None,
-                untouched: Untouched::new(problem, free, mates, group),
+                untouched: Untouched::new(problem, free, group_tasks, group),
                 fresh: None,
             }
         });
@@ -97,7 +98,7 @@ impl<'a> Zone<'a> {
 
     /// The score of the best instance of the zone that takes a task.
     fn best(&mut self, problem: &Problem<'a>) -> Option<Score> {
-        self.settle(problem);
+        self.skip_unfit(problem);
         if self.fresh.is_none() {
             self.fresh = self
                 .untouched
@@ -113,8 +114,8 @@ impl<'a> Zone<'a> {
         Some(best)
     }
 
-    /// Drops those from the front that the task does not fit on: they will not take it later either.
-    fn settle(&mut self, problem: &Problem<'_>) {
+    /// Pops touched instances until the task fits on the best one. A popped instance cannot fit later in the plan either.
+    fn skip_unfit(&mut self, problem: &Problem<'_>) {
         while self.ports_of_first.is_none()
             && let Some(Reverse((_, first))) = self.touched.peek()
         {
@@ -156,9 +157,9 @@ impl<'a> Zone<'a> {
 struct Untouched<'a> {
     state: &'a State,
     free: &'a ZoneMap,
-    mates: GroupTasks<'a>,
+    group_tasks: GroupTasks<'a>,
     group: Option<&'a GroupZone>,
-    /// Only instances with so much memory left are met.
+    /// The walk skips instances with less free memory than this.
     memory_mib: u64,
     is_distinct: bool,
     level: Option<u32>,
@@ -169,14 +170,14 @@ impl<'a> Untouched<'a> {
     fn new(
         problem: &Problem<'a>,
         free: &'a ZoneMap,
-        mates: GroupTasks<'a>,
+        group_tasks: GroupTasks<'a>,
         group: Option<&'a GroupZone>,
     ) -> Self {
         let rules = problem.rules;
         Self {
             state: problem.state,
             free,
-            mates,
+            group_tasks,
             group,
             memory_mib: problem.need.memory_mib,
             is_distinct: rules.constraints.contains(&Constraint::DistinctInstance),
@@ -185,7 +186,7 @@ impl<'a> Untouched<'a> {
         }
     }
 
-    /// The next that the task fits on, and its ports there.
+    /// The next instance on which the task fits, with the task's ports there.
     fn next(&mut self, problem: &Problem<'a>) -> Option<(Candidate<'a>, Vec<HostPort>)> {
         loop {
             let Some(instance) = self.on_level.next() else {
@@ -240,12 +241,12 @@ impl<'a> Untouched<'a> {
         Some(some)
     }
 
-    /// The level's instances on the way through all that have the memory.
+    /// Finds the level's instances by walking all instances that have enough free memory.
     fn large_level(&self, level: u32) -> Box<dyn Iterator<Item = &'a Instance> + 'a> {
-        let (memory_mib, mates) = (self.memory_mib, self.mates);
+        let (memory_mib, group_tasks) = (self.memory_mib, self.group_tasks);
         let all = self.free.iter();
         let enough = all.take_while(move |(free, _)| free.memory_mib.0 >= memory_mib);
-        let on_level = enough.filter(move |(free, _)| mates.on(free.id) == level);
+        let on_level = enough.filter(move |(free, _)| group_tasks.on(free.id) == level);
         Box::new(on_level.map(|(_, instance)| instance.as_ref()))
     }
 }

@@ -14,16 +14,16 @@ use crate::state::Instance;
 /// The verdict on each instance, for the first task of a problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Why {
-    /// Those that could take it, the best first; then those that could not, by id. None is left out but deregistered ones.
+    /// A row for every registered instance. Eligible instances come first, best first. The rest follow in order of id.
     pub rows: Vec<Row>,
-    /// Where it goes.
+    /// The chosen instance, if any.
     pub winner: Option<Winner>,
 }
 
 /// One instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Which.
+    /// The container instance.
     pub instance: InstanceId,
     /// The first filter that it failed, or its score.
     pub verdict: Result<Score, Refusal>,
@@ -32,22 +32,22 @@ pub struct Row {
 /// The instance that is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Winner {
-    /// Which.
+    /// The container instance.
     pub instance: InstanceId,
-    /// What it had over the next.
+    /// The criterion by which it beat the runner-up.
     pub by: Advantage,
-    /// The next; none if no other could take the task.
+    /// The runner-up, or `None` if no other instance could run the task.
     pub over: Option<InstanceId>,
 }
 
 /// The first part of the scores in which two instances differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advantage {
-    /// There was no other.
+    /// No other instance was eligible.
     Alone,
-    /// The other is impaired, or a task of the same revision has just failed to start there.
+    /// The runner-up is impaired, or a task of the same revision has just failed to start there.
     Health,
-    /// The strategy of that place in the list, from 0.
+    /// The strategy at this zero-based index.
     Strategy(usize),
     /// Fewer tasks of the group.
     SameGroup,
@@ -65,16 +65,22 @@ pub fn why(problem: &Problem<'_>) -> Why {
     why_after(problem, &BTreeMap::new())
 }
 
-/// The same of a later task of a plan. Those before it are in the state; `drawn` says how many each instance got, which lots count.
+/// Explains the placement of a later task in a plan. The earlier tasks must be in the state. `drawn` gives their number on each
+/// instance, which the `random` strategy depends on.
 #[must_use]
 pub fn why_after(problem: &Problem<'_>, drawn: &BTreeMap<InstanceId, u32>) -> Why {
-    let mates = GroupTasks::of(problem);
-    let crowds = crowds(problem);
+    let group_tasks = GroupTasks::of(problem);
+    let spread_counts = spread_counts(problem);
     let row = |instance: &Instance| {
-        let mut candidate = Candidate::new(instance, mates.on(instance.id));
+        let mut candidate = Candidate::new(instance, group_tasks.on(instance.id));
         candidate.planned = drawn.get(&instance.id).copied().unwrap_or(0);
-        let at =
-            |place: usize| crowd_at(&problem.rules.strategies[place], &crowds[place], &candidate);
+        let at = |place: usize| {
+            count_at(
+                &problem.rules.strategies[place],
+                &spread_counts[place],
+                &candidate,
+            )
+        };
         let verdict =
             feasible::fit(problem, &candidate).map(|_| score::of(problem, &candidate, at));
         Row {
@@ -95,30 +101,34 @@ pub fn why_after(problem: &Problem<'_>, drawn: &BTreeMap<InstanceId, u32>) -> Wh
     Why { rows, winner }
 }
 
-/// For each strategy that spreads over an attribute: how many tasks of the group are where it has each value.
-type Crowds<'a> = Vec<BTreeMap<&'a str, u64>>;
+/// For each strategy that spreads over an attribute, the number of the group's tasks for each attribute value.
+type SpreadCounts<'a> = Vec<BTreeMap<&'a str, u64>>;
 
-fn crowds<'a>(problem: &Problem<'a>) -> Crowds<'a> {
-    let mates = GroupTasks::of(problem);
+fn spread_counts<'a>(problem: &Problem<'a>) -> SpreadCounts<'a> {
+    let group_tasks = GroupTasks::of(problem);
     let of = |strategy: &'a Strategy| {
-        let mut crowds = BTreeMap::new();
+        let mut spread_counts = BTreeMap::new();
         if let Strategy::Spread(Over::Attribute(name)) = strategy {
             for instance in problem.live() {
                 let value = instance.attribute(name).unwrap_or_default();
-                *crowds.entry(value).or_default() += u64::from(mates.on(instance.id));
+                *spread_counts.entry(value).or_default() += u64::from(group_tasks.on(instance.id));
             }
         }
-        crowds
+        spread_counts
     };
     score::strategies(problem).map(of).collect()
 }
 
-/// How many are where the candidate is.
-fn crowd_at(strategy: &Strategy, crowds: &BTreeMap<&str, u64>, candidate: &Candidate<'_>) -> u64 {
+/// The number of the group's tasks on instances that share the candidate's attribute value.
+fn count_at(
+    strategy: &Strategy,
+    spread_counts: &BTreeMap<&str, u64>,
+    candidate: &Candidate<'_>,
+) -> u64 {
     match strategy {
         Strategy::Spread(Over::Attribute(name)) => {
             let value = candidate.instance.attribute(name).unwrap_or_default();
-            crowds.get(value).copied().unwrap_or(0)
+            spread_counts.get(value).copied().unwrap_or(0)
         }
         Strategy::Spread(Over::Instance) | Strategy::Binpack(_) | Strategy::Random => 0,
     }

@@ -1,4 +1,4 @@
-//! Revisions of task definitions that are being deleted.
+//! Proposes a purge when deleted task definition revisions are due for removal.
 
 use crate::command::Command;
 use crate::state::State;

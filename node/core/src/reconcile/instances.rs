@@ -1,5 +1,6 @@
-//! Instances that do not report. A silent one first counts as disconnected. After `lost-after` its tasks are lost, and so are those of an instance
-//! whose runtime stays down. While most instances are silent together, none is lost.
+//! Handles instances that stop reporting. A silent instance is first marked as disconnected. After `lost-after`, its tasks are
+//! marked as lost. Tasks are also lost if their instance's container runtime stays down that long. While most instances are
+//! silent at once, silence causes no losses.
 
 use quorate_bugs::{Bug, is_seeded};
 
@@ -12,17 +13,17 @@ use crate::version::StateVersion;
 /// Above this share of silent instances, the control plane or its network is the likelier fault.
 const SILENT_PERCENT_MAX: usize = 55;
 
-/// Most instances have fallen silent together, so no task is taken for lost.
+/// Most instances became silent at the same time, so their tasks are not marked as lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MassSilence {
-    /// How many are silent.
+    /// The number of silent instances.
     pub silent: usize,
-    /// Of how many, in all clusters. Instances that went away earlier are not counted.
+    /// The number of instances in all clusters, excluding instances that became silent earlier.
     pub total: usize,
 }
 
 impl MassSilence {
-    /// By the instances that the state has as disconnected.
+    /// Detects a mass silence from the instances that the state records as disconnected.
     #[must_use]
     pub fn of(state: &State, policy: &Policy, now: Millis) -> Option<Self> {
         Self::among(state, policy, now, |instance| !instance.connected)
@@ -46,13 +47,13 @@ impl MassSilence {
                 || began.since_ms(silent_since(one)) < policy.lost_after_ms
                     && state.live_task_count(&one.id) == 0
         });
-        let heard = || registered(state).filter(|one| !is_silent(one));
-        let total = silent.len() + heard().count();
+        let responsive = || registered(state).filter(|one| !is_silent(one));
+        let total = silent.len() + responsive().count();
         let zone = silent.first()?.zone();
         // One zone can fail as a whole, however large it is.
         let is_one_zone = !zone.is_empty()
             && silent.iter().all(|one| one.zone() == zone)
-            && heard().any(|one| one.zone() != zone);
+            && responsive().any(|one| one.zone() != zone);
         let is_most = silent.len() > 1 && 100 * silent.len() > SILENT_PERCENT_MAX * total;
         (is_most && !is_one_zone && !is_seeded(Bug::MassSilenceIgnored)).then_some(Self {
             silent: silent.len(),
@@ -73,22 +74,22 @@ fn has_tasks_to_lose(state: &State, instance: &Instance) -> bool {
 
 pub(super) fn due_commands(
     state: &State,
-    heard: &Liveness,
+    liveness: &Liveness,
     policy: &Policy,
     now: Millis,
 ) -> Vec<Command> {
-    if !heard.knows_silence_of(policy.silent_after_ms) {
+    if !liveness.knows_silence_of(policy.silent_after_ms) {
         return Vec::new();
     }
     // Instances that fell silent in the same moment may not be disconnected yet.
     let is_silent = |one: &Instance| {
         let limit_ms = policy.silent_after_ms.min(policy.lost_after_ms / 2);
-        !one.connected || heard.silence_ms(&one.id) >= limit_ms
+        !one.connected || liveness.silence_ms(&one.id) >= limit_ms
     };
     let is_mass_silence =
         std::cell::LazyCell::new(|| MassSilence::among(state, policy, now, is_silent).is_some());
     let command_for = |instance: &Instance| {
-        let silence_ms = heard.silence_ms(&instance.id);
+        let silence_ms = liveness.silence_ms(&instance.id);
         let is_overdue = silence_ms >= policy.lost_after_ms && has_tasks_to_lose(state, instance);
         if is_overdue && !*is_mass_silence {
             return Some(loss(state, instance, None));
@@ -107,7 +108,7 @@ pub(super) fn due_commands(
     registered(state).filter_map(command_for).collect()
 }
 
-/// A cluster that still has an older node can only give the tasks up.
+/// The command that marks an instance's tasks as lost. A cluster that still has an older node must give the tasks up instead.
 fn loss(state: &State, lost: &Instance, outage_since: Option<Millis>) -> Command {
     let (instance, session) = (lost.id, lost.session);
     match outage_since {

@@ -31,7 +31,7 @@ pub struct Policy {
     pub stop_grace_ms: u64,
     /// How long STOPPED tasks stay visible. ECS: at least an hour.
     pub stopped_kept_ms: u64,
-    /// How many tasks, of all services together, begin to be moved within a minute to be spread better; 0: none ever.
+    /// The most rebalancing moves that may begin per minute, across all services. 0 disables rebalancing.
     pub moves_per_minute: u64,
     /// How long a service's task without a health check must run to count as healthy.
     pub healthy_after_ms: u64,
@@ -54,15 +54,15 @@ impl Default for Policy {
     }
 }
 
-/// What only a leader knows, and may lose: how long each agent has been silent, by the leader's monotonic clock.
+/// How long each agent has been silent, by the leader's monotonic clock. This data is not replicated, and is lost with leadership.
 ///
-/// Wall clocks do not decide whether an instance is lost, and an election never makes a healthy one lost: no silence counts as longer than the leader
-/// has led.
+/// Wall clocks never decide whether an instance is lost. Silence is capped at the time since this node became leader, so an
+/// election cannot make a healthy instance look lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Liveness {
     /// How long this leader has led.
     pub office_ms: u64,
-    /// How long ago each instance gave a sign of life in this term of office.
+    /// The time since each instance last contacted this leader in the current term.
     pub silent_ms: BTreeMap<InstanceId, u64>,
 }
 
@@ -91,22 +91,22 @@ impl Liveness {
 #[must_use]
 pub fn reconcile(
     state: &State,
-    heard: &Liveness,
+    liveness: &Liveness,
     policy: &Policy,
     now: Millis,
     mint: &mut IdGenerator,
 ) -> Vec<Command> {
     let now = now.max(state.now());
-    let mut due_commands = instances::due_commands(state, heard, policy, now);
+    let mut due_commands = instances::due_commands(state, liveness, policy, now);
     due_commands.extend(tasks::due_commands(state, policy, now));
-    due_commands.extend(proxies::due_commands(state, heard, policy, now));
+    due_commands.extend(proxies::due_commands(state, liveness, policy, now));
     due_commands.extend(definitions::due_commands(state, now));
     waiting::append_due(state, now, mint, &mut due_commands);
     services::append_due(state, policy, now, mint, &mut due_commands);
     due_commands
 }
 
-// Names of the first release.
+// Aliases for the names that the first release used.
 
 #[doc(hidden)]
 pub use crate::released::reconcile::*;

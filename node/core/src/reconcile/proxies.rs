@@ -1,4 +1,4 @@
-//! Which instances serve load balancers and check targets, and which draining tasks may stop.
+//! Decides which instances serve load balancers and run health checks, and which draining tasks may stop.
 
 use std::collections::BTreeSet;
 
@@ -18,19 +18,19 @@ const ASSIGNMENTS_MAX: usize = 100;
 
 pub(super) fn due_commands(
     state: &State,
-    heard: &Liveness,
+    liveness: &Liveness,
     policy: &Policy,
     now: Millis,
 ) -> Vec<Command> {
     // Assignments cost a walk over all instances, so they wait for a pass that asks for liveness.
-    let mut due_commands = if heard.office_ms > 0 {
-        assignments(state, heard, policy)
+    let mut due_commands = if liveness.office_ms > 0 {
+        assignments(state, liveness, policy)
     } else {
         Vec::new()
     };
     let is_drained = |task: &&Task| {
         // A new leader first gives every proxy the time to reconnect.
-        let is_overdue = heard.knows_silence_of(policy.lost_after_ms)
+        let is_overdue = liveness.knows_silence_of(policy.lost_after_ms)
             && task.drain.is_some_and(|drain| drain.deadline <= now);
         is_overdue || state.is_drained(task)
     };
@@ -44,7 +44,7 @@ pub(super) fn due_commands(
     due_commands
 }
 
-fn assignments(state: &State, heard: &Liveness, policy: &Policy) -> Vec<Command> {
+fn assignments(state: &State, liveness: &Liveness, policy: &Policy) -> Vec<Command> {
     let ingress = ingress(state);
     let checkers = checkers(state, &ingress);
     let ingress: BTreeSet<InstanceId> = ingress.iter().map(|one| one.id).collect();
@@ -65,7 +65,7 @@ fn assignments(state: &State, heard: &Liveness, policy: &Policy) -> Vec<Command>
             .map_or((ProxyRole::None, &no_ports, false), |one| {
                 (one.role, &one.ports, one.is_lost)
             });
-        let is_lost = current.2 || heard.silence_ms(&instance.id) >= policy.lost_after_ms;
+        let is_lost = current.2 || liveness.silence_ms(&instance.id) >= policy.lost_after_ms;
         (current != (role, ports, is_lost)).then(|| {
             Command::AssignProxy(ProxyAssignment {
                 instance: instance.id,
@@ -83,7 +83,8 @@ fn assignments(state: &State, heard: &Liveness, policy: &Policy) -> Vec<Command>
         .collect()
 }
 
-/// Three of the ingress instances. For a target that those three do not reach, also the ingress instance nearest to it: its own, or one of its cluster.
+/// Chooses three ingress instances as health checkers. For a target that none of the three reaches, it adds the nearest ingress
+/// instance: preferably the target's own instance, then an instance of its cluster.
 fn checkers(state: &State, ingress: &[&Instance]) -> BTreeSet<InstanceId> {
     let mut candidates = Vec::from_iter(ingress.iter().copied().filter(|one| can_check(one)));
     candidates.sort_by_key(|one| one.proxy_role() != ProxyRole::Checker);
@@ -115,7 +116,8 @@ fn checkers(state: &State, ingress: &[&Instance]) -> BTreeSet<InstanceId> {
     checkers
 }
 
-/// The marked instances. If none is marked: those on the task network, because they reach every task, or else all.
+/// Chooses the instances that are marked for ingress. If none is marked, it chooses the instances on the task network, because
+/// they reach every task. Failing that, it chooses all capable instances.
 fn ingress(state: &State) -> Vec<&Instance> {
     if !rows::has_any(state) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Tasks whose stop is overdue, and STOPPED ones whose retention has ended.
+//! Ends tasks whose stop is overdue, and deletes STOPPED tasks whose retention period has passed.
 
 use super::Policy;
 use crate::command::Command;
@@ -6,7 +6,7 @@ use crate::ids::TaskId;
 use crate::state::State;
 use crate::time::Millis;
 
-/// Tasks in one command: keeps entries far below the limit of the log (64 KiB a chunk).
+/// The most tasks in one command. This keeps entries far below the log's size limit (64 KiB per chunk).
 const TASKS_PER_COMMAND: usize = 500;
 
 pub(super) fn due_commands(state: &State, policy: &Policy, now: Millis) -> Vec<Command> {

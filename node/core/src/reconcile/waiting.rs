@@ -1,9 +1,10 @@
-//! Tasks that wait for capacity of their provider: tried in the order of arrival, as soon as there may be capacity.
+//! Places tasks that wait for their capacity provider, in order of arrival, whenever capacity may have become free.
 //!
-//! A task that does not fit blocks only tasks of its own kind: one for another provider, or with smaller needs, may be placed first.
+//! A task that does not fit blocks only tasks with the same demand. A later task for another provider, or with smaller
+//! requirements, may be placed first.
 
 use super::services::apply_locally;
-use crate::apply::foresee;
+use crate::apply::start_in_view;
 use crate::command::{Command, NewTask, QueueStep, TaskDemand};
 use crate::documents::{Launch, Overrides};
 use crate::ids::ClusterName;
@@ -12,12 +13,13 @@ use crate::placement::{Need, Order, Pool, Problem, Rules, find};
 use crate::state::{Queue, State, WaitingTask};
 use crate::time::Millis;
 
-/// Tasks placed in one step: keeps an entry far below the limit of the log.
+/// The most tasks that one step places. This keeps an entry far below the log's size limit.
 const TASKS_PER_STEP: usize = 50;
 /// An expression can become true through changes that wake nothing, so waiting tasks are checked this often anyway.
 const RECHECK_WAITING_MS: u64 = 15_000;
 
-/// Appends the waiting tasks' commands to `commands`, assuming the earlier ones. Costs nothing if none waits.
+/// Appends a step for each due queue to `due_commands`, assuming that the earlier commands are applied. Returns immediately if no
+/// task is queued.
 pub(super) fn append_due(
     state: &State,
     now: Millis,
@@ -32,12 +34,12 @@ pub(super) fn append_due(
         apply_locally(&mut view, command, now, mint);
     }
     let due = view.queues().filter(|queue| queue.look_at <= now);
-    let steps = due.map(|queue| look(&view, queue, now, mint));
+    let steps = due.map(|queue| plan_queue(&view, queue, now, mint));
     due_commands.extend(steps.map(Command::PlaceTasks));
 }
 
 /// The tasks of a cluster's queue that fit now.
-fn look(state: &State, queue: &Queue, now: Millis, mint: &mut IdGenerator) -> QueueStep {
+fn plan_queue(state: &State, queue: &Queue, now: Millis, mint: &mut IdGenerator) -> QueueStep {
     let mut view = state.clone();
     let (mut tasks, mut full) = (Vec::new(), Vec::new());
     let waiting: Vec<&WaitingTask> = state.queued_in(&queue.cluster).collect();
@@ -45,18 +47,21 @@ fn look(state: &State, queue: &Queue, now: Millis, mint: &mut IdGenerator) -> Qu
     while let [first, ..] = rest
         && tasks.len() < TASKS_PER_STEP
     {
-        let wish = &first.new.wish;
-        let alike = rest.iter().take_while(|one| one.new.wish == *wish).count();
+        let demand = &first.new.wish;
+        let alike = rest
+            .iter()
+            .take_while(|one| one.new.wish == *demand)
+            .count();
         let (run, others) = rest.split_at(alike.min(TASKS_PER_STEP - tasks.len()));
         rest = others;
-        if full.contains(&wish) {
+        if full.contains(&demand) {
             continue;
         }
         let placed = place(&view, run, queue.steps, mint);
         if placed.len() < run.len() {
-            full.push(wish);
+            full.push(demand);
         }
-        foresee(&mut view, &placed);
+        start_in_view(&mut view, &placed);
         tasks.extend(placed);
     }
     let has_more = !rest.is_empty();
@@ -71,18 +76,18 @@ fn look(state: &State, queue: &Queue, now: Millis, mint: &mut IdGenerator) -> Qu
 
 /// Places as many of a run of equal demands as fit, from its start. The seed comes from the step count, so that a later explanation reproduces it.
 fn place(view: &State, run: &[&WaitingTask], steps: u64, mint: &mut IdGenerator) -> Vec<NewTask> {
-    let Some(kind) = run
+    let Some(template) = run
         .first()
-        .and_then(|first| Kind::of(view, &first.new.cluster, &first.new.wish))
+        .and_then(|first| TaskTemplate::of(view, &first.new.cluster, &first.new.wish))
     else {
         return Vec::new();
     };
     let places = find(&Problem {
         state: view,
         cluster: &run[0].new.cluster,
-        need: &kind.need,
-        group: &kind.wish.group,
-        rules: &kind.rules,
+        need: &template.need,
+        group: &template.demand.group,
+        rules: &template.rules,
         seed: steps,
         count: run.len(),
     });
@@ -90,45 +95,46 @@ fn place(view: &State, run: &[&WaitingTask], steps: u64, mint: &mut IdGenerator)
         let new = &waiting.new;
         let order = Order {
             cluster: &new.cluster,
-            definition: kind.definition,
-            launch: &kind.launch,
-            overrides: &kind.wish.overrides,
-            group: &kind.wish.group,
+            definition: template.definition,
+            launch: &template.launch,
+            overrides: &template.demand.overrides,
+            group: &template.demand.group,
             started_by: &new.started_by,
             tags: &new.tags,
-            launch_type: kind.wish.provider.launch_type(),
-            provider: Some(&kind.wish.provider),
+            launch_type: template.demand.provider.launch_type(),
+            provider: Some(&template.demand.provider),
             enable_execute_command: new.enable_execute_command,
         };
         let mut task = order.task(place, mint);
-        new.lend_ids(&mut task);
+        new.copy_ids_to(&mut task);
         task
     });
     placed.collect()
 }
 
 /// The kind and the requirements of tasks with one demand.
-struct Kind<'a> {
-    wish: &'a TaskDemand,
+struct TaskTemplate<'a> {
+    demand: &'a TaskDemand,
     definition: &'a crate::state::TaskDefinition,
     launch: Launch,
     need: Need,
     rules: Rules,
 }
 
-impl<'a> Kind<'a> {
-    /// `None` if its definition or provider is gone, or what was written does not parse, which `apply` and RunTask do not let happen.
-    fn of(view: &'a State, cluster: &ClusterName, wish: &'a TaskDemand) -> Option<Self> {
-        let definition = view.definition(&wish.definition)?;
-        let overrides = Overrides::parse(&wish.overrides.object()).ok()?;
+impl<'a> TaskTemplate<'a> {
+    /// Returns `None` if the definition or provider is missing, or the overrides or rules do not parse. `apply` and RunTask
+    /// prevent these cases.
+    fn of(view: &'a State, cluster: &ClusterName, demand: &'a TaskDemand) -> Option<Self> {
+        let definition = view.definition(&demand.definition)?;
+        let overrides = Overrides::parse(&demand.overrides.object()).ok()?;
         let launch = definition.launch(&overrides);
-        let rules = Rules::read(&definition.spec, &wish.constraints, &wish.strategies).ok()?;
+        let rules = Rules::read(&definition.spec, &demand.constraints, &demand.strategies).ok()?;
         Some(Self {
-            wish,
+            demand,
             definition,
-            need: Need::of(view, cluster, definition, &overrides, &wish.network),
+            need: Need::of(view, cluster, definition, &overrides, &demand.network),
             launch,
-            rules: rules.within(Pool::of(view, &wish.provider)?),
+            rules: rules.within(Pool::of(view, &demand.provider)?),
         })
     }
 }

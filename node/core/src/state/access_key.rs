@@ -1,4 +1,4 @@
-//! Stored access keys. A node's settings can have further ones.
+//! The access keys stored in the replicated state. A node's settings can define additional keys.
 
 use std::fmt;
 
@@ -10,9 +10,9 @@ use crate::time::Millis;
 /// Whether a key may sign, with IAM's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyStatus {
-    /// It may.
+    /// The key may sign requests.
     Active,
-    /// Not now.
+    /// The key is disabled.
     Inactive,
 }
 
@@ -49,17 +49,17 @@ pub struct AccessKey {
     pub id: String,
     /// The user it belongs to.
     pub user: String,
-    /// Its secret half.
+    /// The encrypted secret access key.
     pub secret: Sealed,
     /// Whether it may sign.
     pub status: KeyStatus,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Millis,
-    /// ARN of who made it; empty for the first of a deployment.
+    /// The creator's ARN. It is empty for the installation's first key.
     pub created_by: String,
     /// When its status last changed, and the ARN of the principal that changed it.
     pub changed: Option<(Millis, String)>,
-    /// It has only the rights of its user's IAM row. Otherwise it is an administrator's as long as there is no such row.
+    /// Whether the key has only the permissions of its user's IAM row. If `false`, the key has administrator rights while no such row exists.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_limited: bool,
 }
@@ -74,12 +74,12 @@ impl State {
         self.access_keys.get(id).map(AsRef::as_ref)
     }
 
-    /// All of them, by id.
+    /// All access keys, ordered by id.
     pub fn access_keys(&self) -> impl Iterator<Item = &AccessKey> {
         self.access_keys.values().map(AsRef::as_ref)
     }
 
-    /// Fingerprint of the newest key that secrets are sealed with; nothing as long as there is none.
+    /// The fingerprint of the newest key that encrypts secrets, or `None` if no key has been used yet.
     #[must_use]
     pub fn key_file(&self) -> Option<&str> {
         let rotated = self

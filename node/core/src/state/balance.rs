@@ -9,19 +9,19 @@ use crate::time::Millis;
 /// The span that moves are counted over: a minute.
 pub const MOVES_WINDOW_MS: u64 = 60_000;
 
-/// What instance would let a service that is at rest spread its tasks better.
+/// The kind of new instance that would let a steady service spread its tasks more evenly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Crowd {
-    /// None: its tasks share nothing, or it does not rebalance.
+pub enum RebalanceNeed {
+    /// No instance would help: the tasks are fully spread, or the service does not rebalance.
     #[default]
     None,
-    /// One in a zone that has none yet: its tasks share zones, evenly, but no instance.
+    /// Only an instance in a new zone would help: the zones are even, and no tasks share an instance.
     Zone,
-    /// Any: its tasks share instances, or its zones are uneven.
+    /// Any instance may help: tasks share an instance, or the zones are uneven.
     Instance,
 }
 
-/// A move: one task is started where there is more room for it than where another runs, which is stopped once it is healthy.
+/// A rebalancing move. A new task starts in a less crowded location, and the old task is stopped once the new task is healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moving {
     /// The task that is to be stopped.
@@ -30,16 +30,16 @@ pub struct Moving {
     pub to: TaskId,
 }
 
-/// A service's spread, as far as it is remembered.
+/// A service's stored rebalancing state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balance {
-    /// What would help, as of the last look.
-    pub crowd: Crowd,
-    /// One was added: the service is due, and further ones need not mark it again.
+    /// The kind of new instance that would help, as of the last reconciliation.
+    pub crowd: RebalanceNeed,
+    /// Whether such an instance was added. The service is then already due, so further instances need not mark it again.
     pub is_stirred: bool,
     /// The move under way; never more than one.
     pub moving: Option<Moving>,
-    /// When its moves of the last minute before the newest began, and the newest itself; oldest first.
+    /// The start times of the newest move and of the moves in the minute before it, oldest first.
     pub began_at: Vec<Millis>,
 }
 
@@ -51,10 +51,11 @@ impl Service {
         said.any(|said| said.topic == Topic::Rebalancing)
     }
 
-    /// Where the index `movers` has it.
-    fn waits_for_place(&self) -> Option<(ClusterName, Crowd, ServiceKey)> {
+    /// The service's key in the index `rebalancing_candidates`, if it waits for a new instance.
+    fn rebalancing_key(&self) -> Option<(ClusterName, RebalanceNeed, ServiceKey)> {
         let waits = self.status == ServiceStatus::Active && !self.balance.is_stirred;
-        let crowd = Some(self.balance.crowd).filter(|crowd| waits && *crowd != Crowd::None)?;
+        let crowd =
+            Some(self.balance.crowd).filter(|crowd| waits && *crowd != RebalanceNeed::None)?;
         Some((self.key.cluster.clone(), crowd, self.key.clone()))
     }
 }
@@ -65,23 +66,23 @@ impl State {
         self.index.moves.iter().rev().map(|(at, _)| *at)
     }
 
-    /// The services of a cluster that an instance could help, in a zone that has others or in a new one.
-    pub(crate) fn movers_in(
+    /// The services of a cluster whose spread a new instance could improve. `is_new_zone` says whether the instance is the first in its zone.
+    pub(crate) fn rebalancing_candidates_in(
         &self,
         cluster: &ClusterName,
         is_new_zone: bool,
     ) -> impl Iterator<Item = &Service> {
         let least = if is_new_zone {
-            Crowd::Zone
+            RebalanceNeed::Zone
         } else {
-            Crowd::Instance
+            RebalanceNeed::Instance
         };
         let from = (
             cluster.clone(),
             least,
             super::services::least_service(cluster),
         );
-        let all = self.index.movers.range(from.clone()..);
+        let all = self.index.rebalancing_candidates.range(from.clone()..);
         all.take_while(move |(cluster, ..)| *cluster == from.0)
             .filter_map(|(_, _, key)| self.service(key))
     }
@@ -95,15 +96,15 @@ impl State {
 
     pub(super) fn index_balance(&mut self, before: Option<&Service>, now: &Service) {
         let (was, is) = (
-            before.and_then(Service::waits_for_place),
-            now.waits_for_place(),
+            before.and_then(Service::rebalancing_key),
+            now.rebalancing_key(),
         );
         if was != is {
             if let Some(place) = was {
-                self.index.movers.remove(&place);
+                self.index.rebalancing_candidates.remove(&place);
             }
             if let Some(place) = is {
-                self.index.movers.insert(place);
+                self.index.rebalancing_candidates.insert(place);
             }
         }
         let began = before.map(|before| &before.balance.began_at);

@@ -1,4 +1,4 @@
-//! How capacity providers and waiting tasks are read, and how their tables and indexes change together.
+//! Reads and writes capacity providers and waiting tasks, and keeps their indexes consistent.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ impl State {
         self.providers.get(name).map(Arc::as_ref)
     }
 
-    /// All of them by name.
+    /// All created capacity providers, ordered by name.
     pub fn providers(&self) -> impl Iterator<Item = &CapacityProvider> {
         self.providers.values().map(Arc::as_ref)
     }
 
-    /// Whether a cluster may have it: it is ECS's own, or ACTIVE.
+    /// Whether the provider can be attached to a cluster: it is a Fargate provider, or it is ACTIVE.
     #[must_use]
     pub fn has_provider(&self, name: &ProviderName) -> bool {
         let made = self.provider(name);
@@ -44,12 +44,12 @@ impl State {
         self.waiting.get(id).map(Arc::as_ref)
     }
 
-    /// All of them by id.
+    /// All waiting tasks, including tasks that were stopped while waiting, ordered by id.
     pub fn waiting_tasks(&self) -> impl Iterator<Item = &WaitingTask> {
         self.waiting.values().map(Arc::as_ref)
     }
 
-    /// How many wait, in all clusters.
+    /// The number of waiting tasks in all clusters.
     #[must_use]
     pub fn waiting_count(&self) -> usize {
         self.index.waiting_by_cluster.len()
@@ -60,12 +60,12 @@ impl State {
         self.waiting_between(cluster, false, true)
     }
 
-    /// Those that stand in the queue of a cluster, in the order in which they came.
+    /// The standalone tasks in a cluster's queue, in order of arrival.
     pub fn queued_in(&self, cluster: &ClusterName) -> impl Iterator<Item = &WaitingTask> {
         self.waiting_between(cluster, false, false)
     }
 
-    /// Those of a service that wait, by id.
+    /// A service's waiting tasks, ordered by id.
     pub fn waiting_of<'a>(
         &'a self,
         service: &'a ServiceKey,
@@ -86,13 +86,13 @@ impl State {
         ids.filter_map(|(.., id)| self.waiting_task(id))
     }
 
-    /// How the tasks that wait in a cluster stand; none where none waits.
+    /// A cluster's queue. It exists only while it has tasks.
     #[must_use]
     pub fn queue(&self, cluster: &ClusterName) -> Option<&Queue> {
         self.queues.get(cluster)
     }
 
-    /// The clusters in which tasks wait.
+    /// The queues of all clusters.
     pub fn queues(&self) -> impl Iterator<Item = &Queue> {
         self.queues.values()
     }
@@ -110,7 +110,7 @@ impl State {
     }
 
     pub(crate) fn put_waiting(&mut self, task: WaitingTask) {
-        self.forget_place(task.new.id);
+        self.unindex_waiting(task.new.id);
         if let Some(key) = stopped_key(&task) {
             self.index.stopped.insert(key);
         } else {
@@ -120,11 +120,11 @@ impl State {
     }
 
     pub(crate) fn remove_waiting(&mut self, id: TaskId) {
-        self.forget_place(id);
+        self.unindex_waiting(id);
         self.waiting.remove(&id);
     }
 
-    fn forget_place(&mut self, id: TaskId) {
+    fn unindex_waiting(&mut self, id: TaskId) {
         if let Some(before) = self.waiting.get(&id).map(Arc::clone) {
             self.index.waiting_by_cluster.remove(&place(&before));
             stopped_key(&before).map(|key| self.index.stopped.remove(&key));
@@ -140,7 +140,7 @@ impl State {
     }
 }
 
-/// Where the index of those that wait has the task.
+/// The task's key in the index `waiting_by_cluster`.
 fn place(task: &WaitingTask) -> (ClusterName, bool, u64, TaskId) {
     let new = &task.new;
     (
@@ -151,7 +151,7 @@ fn place(task: &WaitingTask) -> (ClusterName, bool, u64, TaskId) {
     )
 }
 
-/// Where the index `stopped` has the task.
+/// The task's key in the index `stopped`.
 fn stopped_key(task: &WaitingTask) -> Option<(Millis, TaskId)> {
     let stopped = task.stopped.as_ref()?;
     Some((stopped.at, task.new.id))

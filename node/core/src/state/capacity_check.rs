@@ -1,10 +1,10 @@
-//! What must hold of capacity providers and of tasks that wait for them; a part of [`State::check`].
+//! Checks the invariants of capacity providers and waiting tasks, as part of [`State::check`].
 
 use super::{Invariant, ServiceStatus, State, WaitingTask};
 use crate::ids::{ClusterName, ProviderName};
 
 impl State {
-    /// What does not hold, and where.
+    /// The violated invariants, each with a description of the violation.
     pub(super) fn capacity_faults(&self) -> Vec<(Invariant, String)> {
         let mut found = Vec::new();
         let mut missing = |what: String| found.push((Invariant::CapacityIsThere, what));
@@ -49,7 +49,7 @@ impl State {
         cluster.is_some_and(|one| one.capacity.providers.contains(provider))
     }
 
-    /// The providers that services run on, or may go back to.
+    /// The providers that services use now, or would use after a rollback.
     pub(crate) fn deployed_on(&self) -> impl Iterator<Item = (&ClusterName, &ProviderName)> {
         let services = self
             .services()
@@ -65,7 +65,7 @@ impl State {
 
     fn fault_of(&self, task: &WaitingTask) -> Option<(Invariant, String)> {
         let new = &task.new;
-        let is_whole = self.cluster(&new.cluster).is_some()
+        let is_consistent = self.cluster(&new.cluster).is_some()
             && self.definition(&new.wish.definition).is_some()
             && self.task(&new.id).is_none();
         let waits = task.stopped.is_none();
@@ -79,7 +79,7 @@ impl State {
                 .queue(&new.cluster)
                 .is_some_and(|queue| task.number <= queue.last_number),
         };
-        let holds = is_whole && (!waits || is_attached && is_expected);
+        let holds = is_consistent && (!waits || is_attached && is_expected);
         (!holds).then(|| (Invariant::WaitingIsWhole, format!("task {}", new.id)))
     }
 }

@@ -1,4 +1,4 @@
-//! What must hold of every state, by name. Tests call it after every entry; a violation is a bug, never a refusal.
+//! The invariants of the state. Tests check them after every entry. A violation always indicates a bug, not an invalid request.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,33 +11,34 @@ use super::{
 use crate::documents::Controller;
 use crate::ids::DeploymentId;
 
-/// A promise of the state, by name.
+/// A property that holds in every reachable state. Numbers such as I11 refer to the matching simulation invariants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// I11: an instance's reserved resources are exactly the sum of what its unstopped tasks hold.
+    /// I11: an instance's reserved resources equal the sum of its live tasks' reservations.
     ReservedIsTheSumOfTasks,
-    /// I11: tasks do not hold more than their instance has, unless it came back smaller.
+    /// I11: tasks reserve no more than their instance has, unless it registered again with fewer resources.
     ReservedFits,
-    /// I11: a host port is held by one task.
+    /// I11: at most one task holds a host port.
     PortHeldOnce,
     /// Subnets do not overlap, and an address is held by one task, in the subnet of its instance.
     AddressHeldOnce,
-    /// I5: a task is on an instance of its own cluster, or a Fargate task on one of the default cluster.
+    /// I5: a task runs on an instance of its own cluster. A Fargate task may also run on an instance of the default cluster.
     TaskIsWhereItsClusterIs,
     /// Every task names a cluster, a definition and an instance that exist.
     TaskRefersToWhatExists,
-    /// I8: times and status tell the same story; a STOPPED task has an end, a reason and no container that lives on.
+    /// I8: a task's timestamps match its status. A STOPPED task has a stop time, a stop code and only stopped containers.
     TaskTimesMatchStatus,
-    /// I16: no revision is above its family's count, and the count of ACTIVE ones is right.
+    /// I16: no revision number exceeds its family's counter, and the family's count of ACTIVE revisions is correct.
     RevisionsAreCounted,
-    /// A service's task names a service that exists, and is of a deployment that has not left it while it lives.
+    /// A task's service exists, and lists the task's deployment as long as the task is live.
     TaskIsOfItsService,
-    /// A service has at most one deployment of an id, a revision for each, a service deployment too unless it is a task set, task sets only
-    /// under an EXTERNAL controller, and no more events than are kept.
+    /// A service's deployments have unique ids. Each has a revision and, unless it is a task set, a service deployment record.
+    /// Only a service with an EXTERNAL controller has task sets. The number of events is within the retention limit.
     ServiceIsWhole,
     /// A cluster's attached providers exist, and the providers of its tasks and services are attached to it.
     CapacityIsThere,
-    /// A task waits or lives on an instance, not both; what it waits for is there; there is a queue where tasks wait, and only there.
+    /// No task is both waiting and placed. A waiting task refers only to existing resources. A cluster has a queue exactly when
+    /// it has queued tasks.
     WaitingIsWhole,
     /// Indexes hold exactly what the tables imply.
     IndexesMatchTables,
@@ -46,9 +47,9 @@ pub enum Invariant {
 /// An invariant that does not hold, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// Where and how.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -62,7 +63,7 @@ impl State {
     /// All invariants that do not hold; empty in every state that `apply` can reach.
     #[must_use]
     pub fn check(&self) -> Vec<Violation> {
-        let mut found = Found(Vec::new());
+        let mut found = Violations(Vec::new());
         for instance in self.instances() {
             self.check_resources(instance, &mut found);
         }
@@ -83,7 +84,7 @@ impl State {
         found.0
     }
 
-    fn check_resources(&self, instance: &Instance, found: &mut Found) {
+    fn check_resources(&self, instance: &Instance, found: &mut Violations) {
         let mut sum = Resources::default();
         for task in self.live_tasks_on(&instance.id) {
             sum.cpu_units += task.reserved.cpu_units;
@@ -107,7 +108,7 @@ impl State {
         }
     }
 
-    fn check_addresses(&self, found: &mut Found) {
+    fn check_addresses(&self, found: &mut Violations) {
         let mut subnets = Vec::new();
         for instance in self.instances() {
             let mut held: Vec<_> = self
@@ -142,7 +143,7 @@ impl State {
         }
     }
 
-    fn check_references(&self, task: &Task, found: &mut Found) {
+    fn check_references(&self, task: &Task, found: &mut Violations) {
         let instance = self.instance(&task.instance);
         let exists =
             self.cluster(&task.cluster).is_some() && self.definition(&task.definition).is_some();
@@ -154,7 +155,7 @@ impl State {
         }
     }
 
-    fn check_member(&self, task: &Task, found: &mut Found) {
+    fn check_member(&self, task: &Task, found: &mut Violations) {
         let (Some(key), Some(member)) = (task.service_key(), &task.service) else {
             return;
         };
@@ -166,30 +167,30 @@ impl State {
         }
     }
 
-    fn check_service(&self, service: &Service, found: &mut Found) {
+    fn check_service(&self, service: &Service, found: &mut Violations) {
         let ids: BTreeSet<_> = service.deployments.iter().map(|one| one.id).collect();
         let has_revision = |id: &DeploymentId| self.revision(*id).is_some();
-        let is_told = |id: &DeploymentId| self.service_deployment(*id).is_some();
+        let has_record = |id: &DeploymentId| self.service_deployment(*id).is_some();
         let is_external = service.spec.controller == Controller::External;
         let of_sets = ids.iter().filter(|_| is_external);
         let of_rollouts = ids.iter().filter(|_| !is_external);
         let mut sets = service.deployments.iter().map(|one| one.set.is_some());
-        let is_whole = ids.len() == service.deployments.len()
+        let is_consistent = ids.len() == service.deployments.len()
             && sets.all(|is_set| is_set == is_external)
             && of_sets.chain(&service.primary_set).all(has_revision)
             && of_rollouts
                 .chain(&service.completed)
-                .all(|id| has_revision(id) && is_told(id))
+                .all(|id| has_revision(id) && has_record(id))
             && self.events_of(&service.key).count() as u64 <= EVENTS_KEPT
             && self.cluster(&service.key.cluster).is_some();
         let has_ended = service.status == ServiceStatus::Inactive;
         let lives_on = has_ended && self.live_tasks_of(&service.key).next().is_some();
-        if !is_whole || lives_on {
+        if !is_consistent || lives_on {
             found.add(Invariant::ServiceIsWhole, format!("{}", service.key));
         }
     }
 
-    fn check_families(&self, found: &mut Found) {
+    fn check_families(&self, found: &mut Violations) {
         for (family, record) in self.families() {
             let revisions = || self.definitions_of(family);
             let active = revisions()
@@ -207,7 +208,7 @@ impl State {
         }
     }
 
-    fn check_indexes(&self, found: &mut Found) {
+    fn check_indexes(&self, found: &mut Violations) {
         let mut rebuilt = Self::default();
         for instance in self.instances() {
             rebuilt.put_instance(instance.clone());
@@ -227,10 +228,10 @@ impl State {
         for task in self.waiting_tasks() {
             rebuilt.put_waiting(task.clone());
         }
-        let are_tokens_whole = self.tokens.is_whole()
-            && self.service_tokens.is_whole()
-            && self.past_task_sets.is_whole();
-        if rebuilt.index != self.index || !are_tokens_whole || !self.requests.is_whole() {
+        let are_tokens_whole = self.tokens.is_consistent()
+            && self.service_tokens.is_consistent()
+            && self.past_task_sets.is_consistent();
+        if rebuilt.index != self.index || !are_tokens_whole || !self.requests.is_consistent() {
             found.add(
                 Invariant::IndexesMatchTables,
                 "rebuilt indexes differ".into(),
@@ -248,7 +249,7 @@ impl State {
     }
 }
 
-fn check_times(task: &Task, found: &mut Found) {
+fn check_times(task: &Task, found: &mut Violations) {
     let stopped = task.last == TaskStatus::Stopped;
     let has_end = task.stopped_at.is_some() && task.stop_code.is_some();
     let has_begun = task.last < TaskStatus::Running || stopped || task.started_at.is_some();
@@ -262,9 +263,9 @@ fn check_times(task: &Task, found: &mut Found) {
     }
 }
 
-struct Found(Vec<Violation>);
+struct Violations(Vec<Violation>);
 
-impl Found {
+impl Violations {
     fn add(&mut self, invariant: Invariant, what: String) {
         self.0.push(Violation { invariant, what });
     }

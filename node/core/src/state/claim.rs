@@ -1,18 +1,18 @@
-//! Decides which agent has a container instance, when a cloned disk has given several agents one identity. Pure.
+//! Decides which agent owns a container instance when a cloned disk has given several agents the same identity. The logic is pure.
 //!
-//! An agent registers with a claim, which changes when its machine boots or gets another address. So a new claim comes from either the same
-//! machine or a clone. The new claim waits as a rival while the nodes ask the established agent for a sign of life. An answer makes the rival a
-//! duplicate for good. Without an answer, the rival gets the instance.
+//! An agent registers with a claim, which changes when its machine boots or gets another address. A new claim therefore comes
+//! from either the same machine or a clone. The new claim waits as a rival while the nodes challenge the established agent. If
+//! that agent responds, the rival is permanently rejected as a duplicate. Otherwise the rival gets the instance.
 
 use serde::{Deserialize, Serialize};
 
 use crate::time::Millis;
 
-/// The rivals that one instance records.
+/// The most rivals that one instance records.
 const RIVALS_MAX: usize = 16;
 /// At most this much of the time between two attempts counts as waiting. In a longer gap, there may have been no leader to take an answer.
 const ATTEMPT_MS_MAX: u64 = 1_500;
-/// A duplicate calls every ten seconds. One that has not called for this long is switched off, or has joined as a new machine.
+/// A duplicate retries every ten seconds. After this much silence, it has been switched off or has joined as a new machine.
 const DUPLICATE_SHOWN_MS: u64 = 35_000;
 
 /// Where an agent runs.
@@ -49,13 +49,13 @@ pub struct Rival {
     pub id: String,
     /// Where it runs.
     pub location: AgentLocation,
-    /// How far the decision is.
+    /// The status of the rival's claim.
     pub status: RivalStatus,
     /// When it last tried to register.
     pub seen_at: Millis,
 }
 
-/// How far the decision about a rival is.
+/// The status of a rival's claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RivalStatus {
     /// It has waited this many milliseconds for an answer of the established agent.
@@ -77,9 +77,10 @@ pub struct Ownership {
     pub since: Millis,
     /// The claim's [`Claim::disk_time`] at that moment. If the machine made a backup between the two times, its disk was rolled back.
     pub disk_time: Millis,
-    /// The address from which the instance last went to another boot at another address. That may have been a clone, so the machine at this address may claim the instance again.
+    /// The previous owner's address, from the last time that both the boot and the address changed. The new owner may be a clone,
+    /// so the machine at this address may claim the instance again.
     pub displaced_address: Option<String>,
-    /// The rival that called last is at the end.
+    /// The rivals, ordered by their last attempt, oldest first.
     pub rivals: Vec<Rival>,
 }
 

@@ -1,4 +1,4 @@
-//! A cluster, as it is.
+//! The stored record of an ECS cluster.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,12 +6,12 @@ use crate::documents::{Capacity, Document, Tags};
 use crate::ids::ClusterName;
 use crate::time::Millis;
 
-/// Where a cluster is in its life.
+/// The lifecycle status of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterStatus {
     /// Takes instances and tasks.
     Active,
-    /// Deleted; still described.
+    /// Deleted, but Describe calls still return it.
     Inactive,
 }
 
@@ -33,13 +33,13 @@ pub struct Cluster {
     pub name: ClusterName,
     /// ACTIVE or INACTIVE.
     pub status: ClusterStatus,
-    /// When it was made or last revived.
+    /// When it was created or last reactivated.
     pub created_at: Millis,
     /// Its tags.
     pub tags: Tags,
-    /// settings, configuration and the like, verbatim.
+    /// The request's other members, such as `settings` and `configuration`, verbatim.
     pub document: Document,
-    /// What it runs tasks on.
+    /// The capacity providers and the default strategy.
     #[serde(default)]
     pub capacity: Capacity,
 }

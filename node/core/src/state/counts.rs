@@ -2,7 +2,7 @@
 
 use super::Map;
 
-/// A key whose count is zero has no entry, so equal states have equal counts.
+/// Counters by key. A zero count has no entry, so equal states have equal maps.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Counts<K: Ord>(Map<K, usize>);
 
@@ -17,7 +17,7 @@ impl<K: Ord + Clone> Counts<K> {
         self.0.get(key).copied().unwrap_or(0)
     }
 
-    /// Moves one from the key that it `was` counted under to the one that it `is`. Either may be none.
+    /// Decrements the count of the key `was`, and increments the count of the key `is`. Either key may be `None`.
     pub(super) fn shift(&mut self, was: Option<K>, is: Option<K>) {
         if was == is {
             return;

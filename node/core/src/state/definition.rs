@@ -1,4 +1,4 @@
-//! A registered task definition and its family, as they are.
+//! The stored records of task definition revisions and their families.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use crate::monitoring::{AWSLOGS_CAPABILITY, LOG_GROUP};
 use crate::table::{RowKey, Table};
 use crate::time::Millis;
 
-/// Where a revision is in its life.
+/// The lifecycle status of a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefinitionStatus {
     /// New tasks may use it.
     Active,
-    /// Deregistered: only its running users keep it.
+    /// Deregistered. Only existing tasks and services may keep using it.
     Inactive,
     /// To be deleted once it has no users left.
     DeleteInProgress,
@@ -43,9 +43,9 @@ pub struct TaskDefinition {
     pub id: DefinitionId,
     /// ACTIVE, INACTIVE or DELETE_IN_PROGRESS.
     pub status: DefinitionStatus,
-    /// As its author wrote it, without tags.
+    /// The request, verbatim, without its tags.
     pub document: Document,
-    /// The same, parsed.
+    /// The parsed form of `document`.
     pub spec: Arc<DefinitionSpec>,
     /// Its tags.
     pub tags: Tags,
@@ -58,7 +58,7 @@ pub struct TaskDefinition {
     /// When it was asked to be deleted (`deleteRequestedAt`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_requested_at: Option<Millis>,
-    /// When to look whether it still has users; only while it is being deleted.
+    /// When to check whether a revision that is being deleted is still in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purge_at: Option<Millis>,
     /// See [`Self::features`].

@@ -1,4 +1,4 @@
-//! How well containers are by their own checks, and what that makes of their task. Agents carry the checks out; `apply` keeps what they saw.
+//! Derives a task's health from its containers' health checks. Agents run the checks, and `apply` stores the results.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,7 @@ impl Health {
 }
 
 impl Container {
-    /// How well it is; UNKNOWN where nothing is checked.
+    /// The container's health, or UNKNOWN if it has no health check.
     #[must_use]
     pub fn health_status(&self) -> Health {
         self.health.unwrap_or_default()
@@ -51,7 +51,7 @@ impl Task {
         }
     }
 
-    /// Whether its health means anything: some essential container has a check.
+    /// Whether any essential container has a health check.
     #[must_use]
     pub fn has_health_check(&self) -> bool {
         self.checked().next().is_some()
@@ -84,8 +84,8 @@ mod tests {
             has_health_check: false,
         };
         let bytes = encode(&container);
-        let is_told = |member: &str| bytes.windows(member.len()).any(|w| w == member.as_bytes());
-        assert!(is_told("bindings") && !is_told("has_health_check"));
+        let has_member = |member: &str| bytes.windows(member.len()).any(|w| w == member.as_bytes());
+        assert!(has_member("bindings") && !has_member("has_health_check"));
         assert_eq!(
             decode::<NewContainer>("container", &bytes).unwrap(),
             container

@@ -1,4 +1,4 @@
-//! Fargate without machines of one's own: a cluster that has never had an instance runs such tasks on those of the default cluster.
+//! Decides where Fargate tasks run. A cluster that has never had an instance runs its Fargate tasks on the default cluster's instances.
 
 use std::borrow::Cow;
 

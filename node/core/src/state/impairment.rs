@@ -14,7 +14,7 @@ use crate::time::Millis;
 const AVOIDED_MS: u64 = 30 * 60 * 1000;
 /// How long a failure counts towards impairment. Afterwards other tasks try the instance again.
 const IMPAIRED_MS: u64 = 10 * 60 * 1000;
-/// The failures that one instance keeps, each of another revision.
+/// The most start failures that an instance records. Each is for a different revision.
 pub(crate) const FAILURES_KEPT: usize = 8;
 
 /// The faults of one machine.
@@ -22,9 +22,9 @@ pub(crate) const FAILURES_KEPT: usize = 8;
 pub struct MachineHealth {
     /// A fault that keeps tasks from starting, as the agent reports it.
     pub problem: Option<Impairment>,
-    /// What will become one, such as a filling disk.
+    /// A condition that will become a fault, such as a disk that is filling up.
     pub warning: Option<String>,
-    /// The oldest first.
+    /// Recent start failures, oldest first.
     pub start_failures: Vec<StartFailure>,
 }
 
@@ -33,7 +33,7 @@ pub struct MachineHealth {
 pub struct Impairment {
     /// When it was first known.
     pub since: Millis,
-    /// For people.
+    /// A human-readable description.
     pub cause: String,
 }
 
@@ -51,7 +51,8 @@ pub struct StartFailure {
 }
 
 impl StartFailure {
-    /// Images, secrets and volumes can be missing for a while, or on some machines, without any fault of the machine.
+    /// Whether the failure indicates a machine fault. Missing images, secrets and volumes do not, because they can be missing
+    /// temporarily or on some healthy machines.
     fn blames_machine(&self) -> bool {
         let of_runtime = ["CannotStartContainerError", "CannotCreateContainerError"];
         self.has_started_elsewhere && of_runtime.iter().any(|it| self.reason.starts_with(it))
@@ -59,13 +60,14 @@ impl StartFailure {
 }
 
 impl Instance {
-    /// Its agent is connected and its runtime answers, so the state knows what runs there.
+    /// Whether the agent is connected and the runtime responds, so that the state knows what runs on the instance.
     #[must_use]
     pub fn is_reporting(&self) -> bool {
         self.connected && self.runtime_outage.is_none()
     }
 
-    /// The fault that its agent reports, or else the failures of unrelated tasks that start on other instances.
+    /// Why the instance is impaired, if it is. Either its agent reports a fault, or tasks of several families fail here but start
+    /// on other instances.
     #[must_use]
     pub fn impairment(&self, now: Millis) -> Option<Impairment> {
         let health = self.health.as_ref()?;
@@ -95,7 +97,7 @@ impl Instance {
             || self.impairment(now).is_some()
     }
 
-    /// Its key in the index of instances that some task avoids: until when.
+    /// The instance's key in the index `avoided`, which starts with the time until which some task avoids it.
     pub(super) fn avoided_key(&self) -> Option<(Millis, InstanceId)> {
         let health = self.health.as_ref()?;
         let until = match health.problem {
@@ -138,7 +140,7 @@ impl State {
         })
     }
 
-    /// The one of [`Self::failed_tasks_of`] that failed last.
+    /// The most recently failed task of [`Self::failed_tasks_of`].
     #[must_use]
     pub fn last_failed_task<'a>(
         &'a self,

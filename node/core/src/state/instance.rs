@@ -1,4 +1,4 @@
-//! A container instance, as it is.
+//! The stored record of a container instance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::ids::{ClusterName, InstanceId, NodeId, SessionId};
 use crate::network::InstanceNetwork;
 use crate::time::Millis;
 
-/// Where an instance is in its life. Whether its agent is connected is another matter.
+/// The lifecycle status of an instance. It is independent of whether the agent is connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InstanceStatus {
     /// Takes tasks.
@@ -40,11 +40,11 @@ impl InstanceStatus {
 /// Versions of what runs on an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceVersion {
-    /// Of the agent.
+    /// The agent's version.
     pub agent_version: String,
-    /// Of the agent's source.
+    /// The hash of the agent's source.
     pub agent_hash: String,
-    /// Of the engine, as ECS writes it (`DockerVersion: 20.10.24`); empty without one.
+    /// The container engine's version in ECS's format (`DockerVersion: 20.10.24`), or empty without an engine.
     pub docker_version: String,
 }
 
@@ -57,43 +57,44 @@ pub struct RuntimeOutage {
     pub error: Arc<str>,
 }
 
-/// A container instance. Each task that begins or ends makes a new one: what is large and stays the same is shared.
+/// A container instance. The record is copied whenever a task starts or stops, so large fields that rarely change are shared through `Arc`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
-    /// Its id for life.
+    /// The id, which never changes.
     pub id: InstanceId,
-    /// Its cluster for life.
+    /// The cluster, which never changes.
     pub cluster: ClusterName,
     /// ACTIVE, DRAINING or INACTIVE.
     pub status: InstanceStatus,
-    /// Whether its agent's stream stands.
+    /// Whether the agent's stream is open.
     pub connected: bool,
     /// The newest session of its agent.
     pub session: SessionId,
     /// The node that its agent is, or last was, connected to.
     pub node: NodeId,
-    /// Which life of its registration this is: rises when its tasks were given up.
+    /// The generation of the registration. It increases whenever the instance's tasks are given up.
     pub incarnation: u64,
     /// The token of its first registration.
     pub token: Arc<str>,
-    /// What it has; its ports are those that others hold.
+    /// The instance's total resources. The ports listed here are unavailable to tasks.
     pub registered: Resources,
-    /// What its tasks hold.
+    /// The resources that its tasks reserve.
     pub reserved: Resources,
     /// Where dynamic host ports are taken from.
     pub dynamic_ports: PortRange,
-    /// The dynamic port given last; the search goes on behind it, so that a freed port rests.
+    /// The dynamic port assigned last. The search continues after it, so that a freed port is not reused immediately.
     pub dynamic_cursor: u16,
-    /// True when it came back with less than its tasks hold; nothing is placed on it until it fits again.
+    /// Whether the instance registered again with fewer resources than its tasks reserve. It gets no new tasks until they fit again.
     pub is_overcommitted: bool,
-    /// What its agent says it is; the value is empty where there is none.
+    /// The attributes that the agent reports. An attribute without a value has an empty string.
     pub attributes: Arc<BTreeMap<String, String>>,
-    /// What people say it is (PutAttributes), kept apart: they outlive a registration and win over the agent's.
+    /// The attributes set by PutAttributes. They are stored separately, because they survive a new registration and override the
+    /// agent's attributes.
     #[serde(default)]
     pub custom_attributes: Arc<BTreeMap<String, String>>,
     /// Its tags.
     pub tags: Tags,
-    /// Of agent and engine.
+    /// The versions of the agent and the container engine.
     pub version: Arc<InstanceVersion>,
     /// Its host's name.
     pub hostname: Arc<str>,
@@ -124,7 +125,7 @@ pub struct Instance {
     /// Its proxy, once it had a role or reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Arc<Proxy>>,
-    /// Which of the agents with its identity has it. Absent with an agent of an older release.
+    /// Which agent owns the instance, if clones share its identity. `None` with an agent of an older release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ownership: Option<Arc<super::Ownership>>,
 }
@@ -158,7 +159,7 @@ impl Instance {
         self.registered.gpus.saturating_sub(self.reserved.gpus)
     }
 
-    /// The value of an attribute, the custom one first; empty where it has the attribute without a value.
+    /// The value of an attribute. A custom attribute takes precedence. An attribute without a value yields an empty string.
     #[must_use]
     pub fn attribute(&self, name: &str) -> Option<&str> {
         let custom = self.custom_attributes.get(name);
@@ -167,7 +168,7 @@ impl Instance {
             .map(String::as_str)
     }
 
-    /// All attributes by name, each with the value that counts.
+    /// All attributes by name. Custom attributes take precedence.
     #[must_use]
     pub fn all_attributes(&self) -> BTreeMap<&str, &str> {
         let all = self.attributes.iter().chain(self.custom_attributes.iter());
@@ -183,7 +184,7 @@ impl Instance {
         is_in_service && self.connected && !self.is_overcommitted && self.runtime_outage.is_none()
     }
 
-    /// Whether its tasks hold more than it has.
+    /// Whether the tasks' reservations exceed the registered resources.
     #[must_use]
     pub fn exceeds(&self) -> bool {
         self.reserved.cpu_units > self.registered.cpu_units

@@ -10,8 +10,8 @@ mod check;
 mod claim;
 mod cluster;
 mod counts;
-mod dated;
 mod definition;
+mod expiring_map;
 pub mod health;
 mod health_status;
 pub(crate) mod hosting;
@@ -41,13 +41,13 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 pub use access_key::{AccessKey, KeyStatus, Sealed};
-pub use balance::{Balance, Crowd, MOVES_WINDOW_MS, Moving};
+pub use balance::{Balance, MOVES_WINDOW_MS, Moving, RebalanceNeed};
 pub use check::{Invariant, Violation};
 pub use claim::{AgentLocation, Claim, ClaimRefusal, Ownership, Rival, RivalStatus};
 pub use cluster::{Cluster, ClusterStatus};
 use counts::Counts;
-use dated::Dated;
 pub use definition::{DefinitionStatus, FamilyRecord, TaskDefinition};
+use expiring_map::ExpiringMap;
 pub use health_status::Health;
 pub(crate) use impairment::FAILURES_KEPT;
 pub use impairment::{Impairment, MachineHealth, StartFailure};
@@ -90,8 +90,9 @@ type Set<K> = OrdSet<K>;
 pub struct State {
     pub(crate) applied_index: u64,
     pub(crate) now: Millis,
-    /// Like `now`, but a clock that jumps ahead counts little: how much of its time the state has lived through.
-    pub(crate) lived: Millis,
+    /// The retention clock for request deduplication. It advances like `now`, but by a bounded amount per entry, so a clock jump
+    /// has little effect.
+    pub(crate) retention_clock: Millis,
     pub(crate) version: StateVersion,
     pub(crate) clusters: Map<ClusterName, Arc<Cluster>>,
     pub(crate) families: Map<Family, FamilyRecord>,
@@ -99,9 +100,9 @@ pub struct State {
     pub(crate) instances: Map<InstanceId, Arc<Instance>>,
     pub(crate) tasks: Map<TaskId, Arc<Task>>,
     pub(crate) nodes: Map<NodeId, NodeRecord>,
-    pub(crate) tokens: Dated<(ClusterName, Arc<str>), TokenRecord>,
+    pub(crate) tokens: ExpiringMap<(ClusterName, Arc<str>), TokenRecord>,
     /// The replies to executed requests, each with the retention clock's value.
-    pub(crate) requests: Dated<RequestId, Reply>,
+    pub(crate) requests: ExpiringMap<RequestId, Reply>,
     pub(crate) services: Map<ServiceKey, Arc<Service>>,
     pub(crate) service_events: Map<(ServiceKey, u64), Arc<ServiceEvent>>,
     pub(crate) service_deployments: Map<DeploymentId, Arc<ServiceDeployment>>,
@@ -109,17 +110,17 @@ pub struct State {
     pub(crate) providers: Map<ProviderName, Arc<CapacityProvider>>,
     pub(crate) waiting: Map<TaskId, Arc<WaitingTask>>,
     pub(crate) queues: Map<ClusterName, Queue>,
-    /// By whose they are (ARN; empty is the account's default) and their names.
+    /// Account settings by principal ARN and name. An empty ARN means the account's default.
     pub(crate) settings: Map<(String, String), String>,
-    pub(crate) service_tokens: Dated<(ClusterName, Arc<str>), ServiceTokenRecord>,
+    pub(crate) service_tokens: ExpiringMap<(ClusterName, Arc<str>), ServiceTokenRecord>,
     pub(crate) past_task_sets: PastTaskSets,
-    /// By their ids.
+    /// Access keys by id.
     pub(crate) access_keys: Map<String, Arc<AccessKey>>,
     pub(crate) table: Table,
     pub(crate) index: Indexes,
 }
 
-/// Everything here follows from the tables; a snapshot does not carry it.
+/// Secondary indexes. They are derived from the tables, so snapshots omit them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Indexes {
     pub(crate) tasks_by_cluster: Set<(ClusterName, TaskId)>,
@@ -128,35 +129,35 @@ pub(crate) struct Indexes {
     pub(crate) instances_by_token: Map<Arc<str>, InstanceId>,
     /// The subnets of instances.
     pub(crate) subnets: Set<Ipv4Net>,
-    /// The instances that have one.
+    /// The instances that have a subnet.
     pub(crate) instances_with_subnet: Set<(ClusterName, InstanceId)>,
     /// Instances with a reported fault or a start failure, by the time until which some task avoids them.
     pub(crate) avoided: Set<(Millis, InstanceId)>,
-    /// Revisions that are being deleted, by the time at which they are to be looked at.
+    /// Revisions that are being deleted, by the time of their next purge attempt.
     pub(crate) deletions: Set<(Millis, DefinitionId)>,
-    /// What placement looks at.
+    /// The placement index of each cluster.
     pub(crate) placement_index: Map<ClusterName, PlacementIndex>,
     /// Tasks that are stopping and not STOPPED, by the time of the stop plus their stop timeout.
     pub(crate) stopping: Set<(Millis, TaskId)>,
-    /// Tasks that wait for proxies before they stop, by the log index at which they began to.
+    /// Tasks that wait for proxies before they stop, by the log index at which their drain began.
     pub(crate) draining: Set<(u64, TaskId)>,
-    /// STOPPED tasks, also those that never were placed, by the time they became so.
+    /// STOPPED tasks by stop time, including tasks that were never placed.
     pub(crate) stopped: Set<(Millis, TaskId)>,
     pub(crate) tasks_by_service: TasksOf<ServiceKey>,
     pub(crate) live_task_counts: Counts<InstanceId>,
     /// The placed tasks of each service that are RUNNING (true) or not yet (false), without lost ones.
     pub(crate) service_task_counts: Counts<(ServiceKey, bool)>,
-    /// Services by the time at which they are to be looked at.
-    pub(crate) looks: Set<(Millis, ServiceKey)>,
-    /// Services that follow the instances of their cluster.
+    /// Services by the time at which they are due for reconciliation.
+    pub(crate) due_services: Set<(Millis, ServiceKey)>,
+    /// Services that become due whenever an instance of their cluster changes.
     pub(crate) followers: Set<ServiceKey>,
     /// When moves of tasks began, each with its service.
     pub(crate) moves: Set<(Millis, ServiceKey)>,
-    /// Services that an instance more could help to spread better, and do not know of one yet.
-    pub(crate) movers: Set<(ClusterName, Crowd, ServiceKey)>,
+    /// Services whose spread a new instance could improve, and that have not yet been notified of a new instance.
+    pub(crate) rebalancing_candidates: Set<(ClusterName, RebalanceNeed, ServiceKey)>,
     /// Deployments by service, in the order in which they were asked for.
     pub(crate) deployments_by_service: Set<(ServiceKey, Millis, DeploymentId)>,
-    /// Tasks that wait for room: by cluster, those in its queue by their numbers there, then those of services.
+    /// Waiting tasks by cluster. Queued tasks come first, in queue order, followed by services' tasks.
     pub(crate) waiting_by_cluster: Set<(ClusterName, bool, u64, TaskId)>,
 }
 
@@ -165,12 +166,12 @@ pub(crate) struct Indexes {
 pub struct TokenRecord {
     /// SHA-256 of the parameters.
     pub fingerprint: [u8; 32],
-    /// What it started.
+    /// The tasks that the request started.
     pub tasks: Vec<TaskId>,
-    /// Why it did not start more.
+    /// Why the remaining tasks were not placed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed: Vec<Missed>,
-    /// When.
+    /// When the token was first used.
     pub at: Millis,
 }
 
@@ -181,7 +182,7 @@ pub struct ServiceTokenRecord {
     pub fingerprint: [u8; 32],
     /// The service that it made.
     pub service: ServiceName,
-    /// When.
+    /// When the token was first used.
     pub at: Millis,
 }
 
@@ -198,7 +199,7 @@ impl State {
         self.now
     }
 
-    /// The version it has: what nodes may write.
+    /// The state version, which determines the commands that nodes may write.
     #[must_use]
     pub fn version(&self) -> StateVersion {
         self.version
@@ -226,7 +227,7 @@ impl State {
         self.definitions.values().map(Arc::as_ref)
     }
 
-    /// Those of them in a range.
+    /// The revisions whose ids are in a range.
     pub fn definitions_in<R: std::ops::RangeBounds<DefinitionId>>(
         &self,
         range: R,
@@ -256,7 +257,7 @@ impl State {
             .find(|definition| definition.status == DefinitionStatus::Active)
     }
 
-    /// Revisions that are being deleted and have to be looked at by now.
+    /// The revisions whose next purge attempt is due.
     pub(crate) fn deletions_due(&self, now: Millis) -> impl Iterator<Item = &DefinitionId> {
         let due = self.index.deletions.iter();
         due.take_while(move |(at, _)| *at <= now).map(|(_, id)| id)
@@ -322,7 +323,7 @@ impl State {
         &self.table
     }
 
-    /// What placement looks at in a cluster; none where there never was an instance.
+    /// A cluster's placement index, or `None` if the cluster never had an instance.
     pub(crate) fn placement_index(&self, cluster: &ClusterName) -> Option<&PlacementIndex> {
         self.index.placement_index.get(cluster)
     }
@@ -354,8 +355,7 @@ impl State {
         ids.filter_map(|id| self.task(&id))
     }
 
-    /// The tasks that hold something of an instance, by id: those that are not STOPPED. However many have ended there, it costs
-    /// only what lives.
+    /// An instance's tasks that are not STOPPED, ordered by id. The cost does not depend on the number of stopped tasks.
     pub fn live_tasks_on(&self, instance: &InstanceId) -> impl Iterator<Item = &Task> {
         let ids = self.index.tasks_by_instance.live(instance);
         ids.filter_map(|id| self.task(&id))
@@ -382,12 +382,12 @@ impl State {
             && self.table.rows.ptr_eq(&other.table.rows)
     }
 
-    /// All nodes that were ever heard of, by id.
+    /// All node records, including invited and removed nodes, ordered by id.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeRecord> {
         self.nodes.values()
     }
 
-    /// Those of them that have made themselves known and were not removed.
+    /// The nodes that have joined and have not been removed.
     pub fn present_nodes(&self) -> impl Iterator<Item = &NodeRecord> {
         let is_present = |node: &&NodeRecord| node.store.is_some() && node.removed_at.is_none();
         self.nodes.values().filter(is_present)
@@ -420,12 +420,12 @@ impl State {
     /// A copy that remembers no replies.
     pub(crate) fn without_replies(&self) -> Self {
         Self {
-            requests: Dated::default(),
+            requests: ExpiringMap::default(),
             ..self.clone()
         }
     }
 
-    /// Why a request that started tasks started no more of them, while it is remembered. `token` is its client's, if it gave one.
+    /// The placement failures of a partly successful request, while they are retained. `token` is the client's token, if it sent one.
     #[must_use]
     pub fn missed(
         &self,

@@ -1,4 +1,4 @@
-//! A member of the control plane, as it made itself known.
+//! The stored record of a control plane node, and its invitation.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,23 +11,23 @@ use crate::version::StateVersion;
 pub struct NodeRecord {
     /// Its id.
     pub node: NodeId,
-    /// The disk it votes with; none until it has come.
+    /// The id of the disk that the node votes with. `None` until the node has joined.
     pub store: Option<StoreId>,
-    /// host:port for nodes and agents.
+    /// The `host:port` that other nodes and agents connect to.
     pub peer_address: String,
-    /// host:port for people.
+    /// The `host:port` of the API.
     pub api_address: String,
-    /// Version of its program.
+    /// The node's release version.
     pub version: String,
-    /// The newest version of the state that its program knows.
+    /// The newest state version that the node supports.
     #[serde(default)]
     pub state_version: StateVersion,
-    /// When it was heard of first.
+    /// When the record was created.
     pub recorded_at: Millis,
-    /// What it came by, unless it was there from the beginning.
+    /// The node's invitation. A founding node has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub invitation: Option<Invitation>,
-    /// Whether it is to vote also where that makes the number of voters even.
+    /// Whether the node should vote even if that makes the number of voters even.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub votes_anyway: bool,
     /// When its permanent removal was decided.
@@ -36,7 +36,7 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
-    /// Of a node of which nothing is known but its id.
+    /// Creates a record with only the node's id.
     pub(crate) fn new(node: NodeId, now: Millis) -> Self {
         Self {
             node,
@@ -53,17 +53,17 @@ impl NodeRecord {
     }
 }
 
-/// What lets one new node in, once.
+/// A single-use permission for one new node to join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     /// The cluster that it is valid for: a restore may have created another one since.
     pub cluster_id: String,
-    /// SHA-256 of what the node has to show.
+    /// SHA-256 of the join token.
     pub token_hash: [u8; 32],
-    /// Until when it may come.
+    /// When the invitation expires.
     pub expires_at: Millis,
-    /// The node that leaves when this one can vote.
+    /// The node to remove once the new node can vote.
     pub replaces: Option<NodeId>,
-    /// ARN of who invited it.
+    /// The ARN of the principal that invited it.
     pub by: String,
 }

@@ -9,10 +9,10 @@ use super::{Instance, Map, Set};
 use crate::ids::InstanceId;
 use crate::placement::ZONE;
 
-/// One cluster's.
+/// The placement index of one cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct PlacementIndex {
-    /// Instances that take tasks, by zone, as their table has them; no zone is empty.
+    /// The instances that accept tasks, by zone. The records are shared with the instance table. Empty zones are removed.
     pub(crate) zones: Map<Arc<str>, ZoneMap>,
     /// Groups with tasks that are not STOPPED.
     pub(crate) groups: Map<Arc<str>, Group>,
@@ -21,7 +21,7 @@ pub(crate) struct PlacementIndex {
 /// The instances of one zone that take tasks, in the order in which they would be chosen.
 pub(crate) type ZoneMap = Map<Free, Arc<Instance>>;
 
-/// An instance by what it has left: the most memory first, then the most CPU, then the lowest id.
+/// An instance's sort key: the most free memory first, then the most free CPU, then the lowest id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Free {
     pub(crate) memory_mib: Reverse<u64>,
@@ -29,21 +29,21 @@ pub(crate) struct Free {
     pub(crate) id: InstanceId,
 }
 
-/// Where a group's tasks are that are not STOPPED.
+/// The locations of a task group's live tasks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Group {
-    /// How many on each instance; none has 0.
+    /// The task count of each instance. Zero counts are removed.
     pub(crate) on: Map<InstanceId, u32>,
-    /// How many in each zone; none has 0.
+    /// The tasks in each zone. Zones without tasks are removed.
     pub(crate) zones: Map<Arc<str>, GroupZone>,
 }
 
 /// A group's tasks in one zone.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct GroupZone {
-    /// All of them.
+    /// The number of tasks.
     pub(crate) tasks: u64,
-    /// The instances among theirs that take tasks, by how many they have.
+    /// The instances that have tasks of the group and accept more, ordered by task count.
     pub(crate) takers: Set<(u32, InstanceId)>,
 }
 
@@ -64,7 +64,7 @@ impl Instance {
 }
 
 impl PlacementIndex {
-    /// An instance is there, or has changed. Whether its tasks have to be moved with it.
+    /// Indexes a new or changed instance. Returns whether the caller must also call [`Self::move_groups`].
     pub(crate) fn put_instance(&mut self, before: Option<&Instance>, now: &Arc<Instance>) -> bool {
         let place = |one: &Instance| one.takes_tasks().then(|| one.free());
         let (was, is) = (before.and_then(place), place(now));
@@ -79,7 +79,7 @@ impl PlacementIndex {
         before.is_some() && (moves || was.is_some() != is.is_some())
     }
 
-    /// Moves the tasks of these groups with an instance that changed zone, or takes tasks now, or does not any more.
+    /// Reindexes these groups' tasks on an instance that changed its zone, or that started or stopped accepting tasks.
     pub(crate) fn move_groups(
         &mut self,
         before: Option<&Instance>,
@@ -120,7 +120,7 @@ impl PlacementIndex {
         }
     }
 
-    /// One task of the group begins (`is_more`) or ends on an instance that is in that zone, and takes tasks or does not.
+    /// Counts a task of the group that starts (`is_more`) or ends on an instance. `at` holds the instance's zone and whether it accepts tasks.
     pub(crate) fn count(&mut self, group: &str, on: InstanceId, at: (&str, bool), is_more: bool) {
         if self.groups.get(group).is_none() {
             self.groups.insert(group.into(), Group::default());
@@ -145,7 +145,7 @@ impl PlacementIndex {
 }
 
 impl Group {
-    /// An instance had so many tasks of the group in a zone, and has so many now.
+    /// Updates a zone after an instance's task count changed from `before` to `now`.
     fn shift(&mut self, on: InstanceId, (zone, takes): (&str, bool), (before, now): (u32, u32)) {
         if self.zones.get(zone).is_none() {
             self.zones.insert(zone.into(), GroupZone::default());

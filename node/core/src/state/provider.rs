@@ -1,4 +1,4 @@
-//! A capacity provider, as it is. FARGATE and FARGATE_SPOT are there without a row.
+//! The stored record of a capacity provider. FARGATE and FARGATE_SPOT always exist, and have no record.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,12 +6,12 @@ use crate::documents::{Document, ProviderSpec, Tags};
 use crate::ids::ProviderName;
 use crate::time::Millis;
 
-/// Where a capacity provider is in its life.
+/// The lifecycle status of a capacity provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProviderStatus {
     /// May be attached to clusters.
     Active,
-    /// Deleted; still described.
+    /// Deleted, but Describe calls still return it.
     Inactive,
 }
 
@@ -33,13 +33,13 @@ pub struct CapacityProvider {
     pub name: ProviderName,
     /// ACTIVE or INACTIVE.
     pub status: ProviderStatus,
-    /// As its author wrote it, with updates worked in, without name and tags.
+    /// The creation request with later updates applied, without the name and the tags.
     pub document: Document,
-    /// The same, parsed.
+    /// The parsed form of `document`.
     pub spec: ProviderSpec,
     /// Its tags.
     pub tags: Tags,
-    /// When it was made or last revived.
+    /// When it was created or last reactivated.
     pub created_at: Millis,
     /// When it was updated last.
     pub updated_at: Option<Millis>,

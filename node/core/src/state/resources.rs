@@ -1,4 +1,4 @@
-//! What instances have and tasks take: CPU units, memory, host ports.
+//! The resources that instances offer and tasks reserve: CPU units, memory, GPUs and host ports.
 
 use std::collections::BTreeSet;
 
@@ -18,25 +18,25 @@ pub struct HostPort {
 /// Which host port a container port gets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortBinding {
-    /// Inside the container.
+    /// The port inside the container.
     pub container_port: u16,
-    /// On the host.
+    /// The port on the host.
     pub host: HostPort,
     /// The mapping's name, where it has one.
     pub name: Option<String>,
 }
 
-/// Host ports from which dynamic ones are taken, both ends included.
+/// The inclusive range from which dynamic host ports are assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRange {
-    /// Lowest.
+    /// The lowest port.
     pub first: u16,
-    /// Highest.
+    /// The highest port.
     pub last: u16,
 }
 
 impl Default for PortRange {
-    /// Above Linux's own ephemeral ports (32768 to 60999), so that no outgoing connection sits on a port that is handed out.
+    /// A range above Linux's ephemeral ports (32768 to 60999), so that no outgoing connection occupies an assigned port.
     fn default() -> Self {
         Self {
             first: 61_000,
@@ -46,7 +46,7 @@ impl Default for PortRange {
 }
 
 impl PortRange {
-    /// The port after `port`, round the range; the first if `port` lies outside.
+    /// The port after `port`, wrapping around. Returns the first port if `port` is outside the range.
     #[must_use]
     pub fn after(self, port: u16) -> u16 {
         if (self.first..self.last).contains(&port) {
@@ -63,16 +63,16 @@ impl PortRange {
     }
 }
 
-/// What an instance has, or what its tasks took of it.
+/// An instance's registered resources, or the sum of its tasks' reservations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     /// CPU units, 1024 a core.
     pub cpu_units: u64,
-    /// MiB.
+    /// Memory in MiB.
     pub memory_mib: u64,
     /// GPUs; 0 unless the agent says otherwise.
     #[serde(default)]
     pub gpus: u64,
-    /// Host ports: of an instance, those taken by others; of tasks, those they hold.
+    /// Host ports. In registered resources, these ports are unavailable to tasks. In reserved resources, tasks hold them.
     pub ports: BTreeSet<HostPort>,
 }

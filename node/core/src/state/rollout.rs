@@ -8,42 +8,42 @@ use crate::documents::{Document, HookTask, RevisionSpec, Stage};
 use crate::ids::{DeploymentId, ServiceKey, TaskId};
 use crate::time::Millis;
 
-/// A service revision: what one deployment brought. Only its image digests are added later.
+/// A service revision: the configuration of one deployment. It is immutable, except that image digests are added later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revision {
-    /// Its number, also of its deployment.
+    /// The id, which the revision shares with its deployment.
     pub id: DeploymentId,
-    /// Whose.
+    /// The service.
     pub service: ServiceKey,
     /// The service's document when it was made.
     pub document: Document,
     /// The parsed settings.
     pub spec: RevisionSpec,
-    /// When.
+    /// When the revision was created.
     pub created_at: Millis,
     /// The image digest that its tasks run, by container name (`versionConsistency`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub image_digests: BTreeMap<String, String>,
 }
 
-/// `serviceDeployments[].status`; only forward.
+/// `serviceDeployments[].status`. It only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RolloutStatus {
     /// Tasks are being replaced.
     InProgress,
-    /// A caller wants it ended where it stands.
+    /// A caller requested a stop without a rollback.
     StopRequested,
     /// A caller wants it rolled back.
     RollbackRequested,
-    /// The last completed deployment is coming back.
+    /// The service is rolling back to the last completed deployment.
     RollbackInProgress,
     /// Done.
     Successful,
-    /// Given up, or replaced by a newer one.
+    /// The deployment failed, was stopped, or was replaced by a newer deployment.
     Stopped,
-    /// The last completed deployment is back.
+    /// The rollback completed.
     RollbackSuccessful,
-    /// It could not come back.
+    /// The rollback failed.
     RollbackFailed,
 }
 
@@ -63,7 +63,7 @@ impl RolloutStatus {
         }
     }
 
-    /// Whether nothing more comes of it.
+    /// Whether this is a terminal status.
     #[must_use]
     pub const fn is_final(self) -> bool {
         match self {
@@ -78,25 +78,25 @@ impl RolloutStatus {
     }
 }
 
-/// Where a rollback goes.
+/// The details of a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollback {
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// Since when.
+    /// When the rollback started.
     pub started_at: Millis,
-    /// The revision that comes back.
+    /// The revision to roll back to.
     pub to: DeploymentId,
 }
 
-/// How a pause stands (`lifecycleHookDetails[].status`).
+/// The status of a pause (`lifecycleHookDetails[].status`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PauseStatus {
-    /// It waits for a decision.
+    /// The deployment waits for a decision.
     Awaiting,
-    /// It goes on.
+    /// The deployment was continued.
     Succeeded,
-    /// It is rolled back.
+    /// The deployment is rolled back.
     Failed,
     /// No decision arrived in time.
     TimedOut,
@@ -115,23 +115,23 @@ impl PauseStatus {
     }
 }
 
-/// A PAUSE hook at a stage that the deployment came to.
+/// A PAUSE hook at a stage that the deployment has reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
-    /// Unique in its service deployment.
+    /// The id, which is unique within the service deployment.
     pub id: String,
-    /// Where.
+    /// The stage at which the deployment pauses.
     pub stage: Stage,
-    /// How it stands.
+    /// The current status.
     pub status: PauseStatus,
-    /// Until when it waits.
+    /// When the pause times out.
     pub expires_at: Millis,
-    /// Whether the deployment is rolled back then.
+    /// Whether a timeout rolls the deployment back.
     pub rolls_back: bool,
     /// See [`Deployment::round_of`](super::Deployment::round_of).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub round: u16,
-    /// What decides it, unless a caller does.
+    /// The hook task whose result ends the pause. Without a task, an API call ends it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<HookTask>,
     /// The task that was started for it.
@@ -139,16 +139,16 @@ pub struct Pause {
     pub task: Option<TaskId>,
 }
 
-/// A service deployment: one change from what was to a new revision.
+/// A service deployment: the record of one rollout of a new revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceDeployment {
-    /// Also of its target revision.
+    /// The id, which the deployment shares with its target revision.
     pub id: DeploymentId,
-    /// Whose.
+    /// The service.
     pub service: ServiceKey,
-    /// How it stands.
+    /// The current status.
     pub status: RolloutStatus,
-    /// Why, where there is more to say.
+    /// The reason for the status, or an empty string.
     pub reason: String,
     /// Revisions that had tasks when it began.
     pub sources: Vec<DeploymentId>,
@@ -160,11 +160,11 @@ pub struct ServiceDeployment {
     pub finished_at: Option<Millis>,
     /// Its rollback, if there was one.
     pub rollback: Option<Rollback>,
-    /// Failures counted when it ended; before that, its deployment knows.
+    /// The failure count when the deployment ended. Until then, the service's `Deployment` has the current count.
     pub failure_count: u64,
     /// Whether the circuit breaker ended it.
     pub tripped: bool,
-    /// Pauses that it came to.
+    /// The pauses that the deployment has reached.
     #[serde(default)]
     pub pauses: Vec<Pause>,
 }

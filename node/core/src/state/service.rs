@@ -12,17 +12,18 @@ use crate::time::Millis;
 /// ECS keeps this many events of a service.
 pub const EVENTS_KEPT: u64 = 100;
 
-/// This many service deployments of a service stay, with their revisions, beside those that it still needs. ECS: 90 days.
+/// The number of past service deployments and revisions retained per service, in addition to any still needed. ECS retains them
+/// for 90 days.
 pub const ROLLOUTS_KEPT: usize = 100;
 
-/// Where a service is in its life.
+/// The lifecycle status of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceStatus {
-    /// Kept as it should be.
+    /// The scheduler maintains the service's tasks.
     Active,
     /// Deleted; its tasks are ending.
     Draining,
-    /// Deleted, without tasks; still described.
+    /// Deleted and without tasks, but Describe calls still return it.
     Inactive,
 }
 
@@ -38,14 +39,14 @@ impl ServiceStatus {
     }
 }
 
-/// How far a deployment is (`rolloutState`).
+/// A deployment's `rolloutState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rollout {
     /// Tasks are being replaced.
     InProgress,
-    /// All tasks are its own, and healthy.
+    /// All of the service's tasks belong to this deployment and are healthy.
     Completed,
-    /// Given up: it starts no more tasks.
+    /// The deployment failed, and starts no more tasks.
     Failed,
 }
 
@@ -61,29 +62,29 @@ impl Rollout {
     }
 }
 
-/// What tasks of a service are of: one of its `deployments[]`, or of its `taskSets[]` under an EXTERNAL controller. Of deployments the first
-/// is PRIMARY, the others are ACTIVE: they are being replaced.
+/// An item of a service's `deployments[]`, or of its `taskSets[]` under an EXTERNAL controller. Each task of the service belongs
+/// to one item. The first deployment is PRIMARY. The remaining deployments are ACTIVE and are being replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployment {
-    /// `ecs-svc/N`, also of its revision.
+    /// The id (`ecs-svc/N`), which the deployment shares with its revision.
     pub id: DeploymentId,
-    /// What its tasks run.
+    /// The task definition of its tasks.
     pub definition: DefinitionId,
-    /// How far it is.
+    /// The rollout state.
     pub rollout: Rollout,
-    /// The same for people.
+    /// The human-readable reason for the rollout state.
     pub rollout_reason: String,
-    /// When it was asked for.
+    /// When it was requested.
     pub created_at: Millis,
     /// When it changed last.
     pub updated_at: Millis,
-    /// Tasks that ended, unasked, before they were healthy for a while; set back when one is.
+    /// The number of consecutive tasks that ended unexpectedly before being steadily healthy. A steadily healthy task resets it.
     pub failed_in_row: u64,
-    /// The same, never set back.
+    /// The total number of failed tasks. It is never reset.
     pub failed_in_all: u64,
-    /// When the last of these ended.
+    /// When the last task failed.
     pub failed_at: Option<Millis>,
-    /// What makes it a task set; nothing is rolled out then.
+    /// Set if this is a task set, which the scheduler does not roll out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set: Option<TaskSet>,
     /// How far it has shifted traffic.
@@ -94,7 +95,7 @@ pub struct Deployment {
 /// A kind of event that is repeated only when its cause has changed, or after six hours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Topic {
-    /// All is as it should be.
+    /// The service reached a steady state.
     SteadyState,
     /// A task could not be placed.
     Placement,
@@ -106,30 +107,30 @@ pub enum Topic {
     Rebalancing,
 }
 
-/// Something said lately that is not to be said again.
+/// A recent service event, stored so that repeats can be suppressed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecentEvent {
-    /// About what.
+    /// The event's topic.
     pub topic: Topic,
-    /// Of which task set; `None`: of the service as a whole.
+    /// The task set that the event concerns, or `None` for the whole service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<DeploymentId>,
     /// Its text.
     pub message: String,
-    /// When.
+    /// When the event was emitted.
     pub at: Millis,
 }
 
 /// One of a service's `events[]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceEvent {
-    /// Whose.
+    /// The service.
     pub service: ServiceKey,
     /// Its number: 1, 2, 3 ...
     pub number: u64,
-    /// When.
+    /// When the event was emitted.
     pub at: Millis,
-    /// For people and deploy tools.
+    /// The text, which both people and deployment tools read.
     pub message: String,
 }
 
@@ -140,23 +141,23 @@ pub struct Service {
     pub key: ServiceKey,
     /// ACTIVE, DRAINING or INACTIVE.
     pub status: ServiceStatus,
-    /// As its author wrote it, with updates worked in, without tags.
+    /// The creation request with later updates applied, without the tags.
     pub document: Document,
-    /// The same, parsed.
+    /// The parsed form of `document`.
     pub spec: ServiceSpec,
     /// Its tags.
     pub tags: Tags,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Millis,
     /// The principal's ARN.
     pub created_by: String,
-    /// SHA-256 of the request that made it: the same again is no error.
+    /// SHA-256 of the creation request. Repeating an identical request succeeds.
     pub fingerprint: [u8; 32],
     /// `deployments[]`, or `taskSets[]` under an EXTERNAL controller, newest first; empty once INACTIVE.
     pub deployments: Vec<Deployment>,
-    /// The deployment that all tasks were of, last: what a rollback goes back to.
+    /// The last completed deployment, which is the rollback target.
     pub completed: Option<DeploymentId>,
-    /// The task set whose parameters are the service's: PRIMARY, or the last that was.
+    /// The current or most recent PRIMARY task set, which supplies the service's parameters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_set: Option<DeploymentId>,
     /// The service deployment that failed and is being rolled back.
@@ -165,28 +166,28 @@ pub struct Service {
     pub event_count: u64,
     /// Recent events, which are not repeated.
     pub said: Vec<RecentEvent>,
-    /// Rises when its author changes it, or a rollback does: an update built on an older count is refused.
+    /// Counts updates and rollbacks. An update that is based on an older count is rejected.
     pub updates: u64,
     /// Rises with each update and each step: a step decided on an older count is refused.
     pub steps: u64,
-    /// The mark of the last step.
+    /// The unique `mark` of the last applied step.
     #[serde(default)]
     pub step_mark: u64,
     /// Rises when one of its tasks changes.
     pub changes: u64,
-    /// Rises when it loses a task: one that has ended, is stopping or is no longer healthy.
+    /// Counts the times that a task ended, began stopping or became unhealthy.
     pub losses: u64,
-    /// When the scheduler has to look at it; `None`: not before something changes.
+    /// When the service is next due for reconciliation. `None` means only after a change.
     pub look_at: Option<Millis>,
-    /// Placement found no room for it: it is looked at as soon as there is more.
+    /// Whether placement lacked capacity. The service then becomes due as soon as capacity is added.
     pub wants_room: bool,
-    /// How its tasks are spread.
+    /// The rebalancing state.
     #[serde(default)]
     pub balance: Balance,
 }
 
 impl Service {
-    /// The deployment that is wanted; of task sets the one that is PRIMARY.
+    /// The PRIMARY deployment or task set.
     #[must_use]
     pub fn primary(&self) -> Option<&Deployment> {
         match self.spec.controller {
@@ -201,7 +202,7 @@ impl Service {
         self.deployments.iter().find(|one| one.id == id)
     }
 
-    /// Whether an instance that appears, goes or changes is its business, whatever runs there.
+    /// Whether the service becomes due when any instance joins, leaves or changes, even an instance without its tasks.
     #[must_use]
     pub fn follows_instances(&self) -> bool {
         let is_daemon = self.spec.scheduling == Scheduling::Daemon;
@@ -224,7 +225,7 @@ impl Service {
         }
     }
 
-    /// Whether `message` about `topic` was said less than `again_ms` before `now`, and nothing else about it since.
+    /// Whether the recent events include `message` for `topic`, emitted less than `again_ms` before `now`.
     #[must_use]
     pub fn has_said(&self, topic: Topic, message: &str, now: Millis, again_ms: u64) -> bool {
         let same = |said: &&RecentEvent| said.topic == topic && said.message == message;

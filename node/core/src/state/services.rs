@@ -1,4 +1,4 @@
-//! How services are read, and how their tables and indexes change together.
+//! Reads and writes services, and keeps their indexes consistent.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use super::{Revision, Service, ServiceDeployment, ServiceEvent, State, Task};
 use crate::ids::{ClusterName, DeploymentId, ServiceKey};
 use crate::time::Millis;
 
-/// No service of the cluster comes before this key.
+/// The lowest possible service key of a cluster, for range scans.
 pub(super) fn least_service(cluster: &ClusterName) -> ServiceKey {
     ServiceKey {
         cluster: cluster.clone(),
@@ -16,7 +16,7 @@ pub(super) fn least_service(cluster: &ClusterName) -> ServiceKey {
 }
 
 impl State {
-    /// The numbers of a service's running and pending tasks, without reading them. Those that wait for room are pending.
+    /// The numbers of a service's running and pending tasks, without reading them. Waiting tasks count as pending.
     #[must_use]
     pub fn task_counts_of(&self, key: &ServiceKey) -> (usize, usize) {
         let count = |is_running| {
@@ -60,17 +60,17 @@ impl State {
         ids.filter_map(|id| self.task(&id))
     }
 
-    /// The services that are to be looked at by `now`, the longest due first.
+    /// The services that are due for reconciliation at `now`, longest overdue first.
     pub fn services_due(&self, now: Millis) -> impl Iterator<Item = &Service> {
         let due = self
             .index
-            .looks
+            .due_services
             .iter()
             .take_while(move |(at, _)| *at <= now);
         due.filter_map(|(_, key)| self.service(key))
     }
 
-    /// The services of a cluster that follow its instances, by name.
+    /// The services of a cluster that become due when its instances change, ordered by name.
     pub(crate) fn followers_in<'a>(
         &'a self,
         cluster: &'a ClusterName,
@@ -80,7 +80,7 @@ impl State {
             .filter_map(|key| self.service(key))
     }
 
-    /// The services for whose tasks placement found no room when it looked last, by cluster and name.
+    /// The services whose last placement attempt lacked capacity, ordered by cluster and name.
     pub fn services_without_room(&self) -> impl Iterator<Item = &Service> {
         let followers = self.index.followers.iter();
         followers
@@ -131,7 +131,7 @@ impl State {
         self.index_balance(before, &service);
         let look = |one: &Service| Some((one.look_at?, one.key.clone()));
         let was = before.and_then(look);
-        shift(&mut self.index.looks, was, look(&service));
+        shift(&mut self.index.due_services, was, look(&service));
         let follower = |one: &Service| one.follows_instances().then(|| one.key.clone());
         let was = before.and_then(follower);
         shift(&mut self.index.followers, was, follower(&service));

@@ -1,11 +1,11 @@
-//! The tags of whatever has some, in one place.
+//! Looks up the tags of any taggable ECS resource.
 
 use super::State;
 use crate::command::Tagged;
 use crate::documents::Tags;
 
 impl State {
-    /// Its tags; `None` where there is no such resource.
+    /// A resource's tags, or `None` if the resource does not exist.
     #[must_use]
     pub fn tags_of(&self, resource: &Tagged) -> Option<&Tags> {
         match resource {

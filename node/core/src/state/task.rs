@@ -1,4 +1,4 @@
-//! A task, as it is, and the moves it may make.
+//! The stored record of a task, and its status transitions.
 
 use std::net::Ipv4Addr;
 
@@ -16,7 +16,7 @@ use crate::ids::{
 use crate::network::TaskNetwork;
 use crate::time::Millis;
 
-/// `lastStatus`: only forward, in this order (ECS, task lifecycle).
+/// A task's `lastStatus`. It only moves forward, in the order of ECS's task lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TaskStatus {
     /// Work before launch.
@@ -89,9 +89,9 @@ pub enum StopCode {
     EssentialContainerExited,
     /// StopTask.
     UserInitiated,
-    /// Scale-in, deployment, health.
+    /// The service scheduler stopped the task for a scale-in, a deployment or failed health checks.
     ServiceSchedulerInitiated,
-    /// Spot.
+    /// Spot capacity was reclaimed.
     SpotInterruption,
     /// The host was going away.
     TerminationNotice,
@@ -130,7 +130,7 @@ impl StopCode {
     }
 }
 
-/// A container's `lastStatus`; only forward.
+/// A container's `lastStatus`. It only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ContainerStatus {
     /// Not started yet.
@@ -162,7 +162,7 @@ pub struct Container {
     pub name: String,
     /// Its image.
     pub image: String,
-    /// Whether its end is the task's.
+    /// Whether the task stops when this container stops.
     pub essential: bool,
     /// PENDING, RUNNING or STOPPED.
     pub status: ContainerStatus,
@@ -174,18 +174,18 @@ pub struct Container {
     pub memory_reservation_mib: u64,
     /// The engine's id for it; empty before it exists.
     pub runtime_id: String,
-    /// How its process ended. Set once.
+    /// The exit code. Set once.
     pub exit_code: Option<i32>,
-    /// Why, where there is more to say. Set once.
+    /// Details on why the container stopped, or an empty string. Set once.
     pub reason: String,
     /// Digest of the image used; empty if unknown.
     pub image_digest: String,
     /// Which host port each of its ports has.
     pub bindings: Vec<PortBinding>,
-    /// What its check says; absent where its definition has none. After its end: what it said last.
+    /// The latest health check result, which is kept after the container stops. `None` without a health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// What it printed last, where it did not end with 0. Set once.
+    /// The container's last output, if it did not exit with 0. Set once.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_output: String,
 }
@@ -193,29 +193,29 @@ pub struct Container {
 /// A task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
-    /// Its id for life.
+    /// The id, which never changes.
     pub id: TaskId,
-    /// Its cluster for life.
+    /// The cluster, which never changes.
     pub cluster: ClusterName,
-    /// What it runs.
+    /// The task definition.
     pub definition: DefinitionId,
-    /// Where it runs, for life.
+    /// The task's instance, which never changes.
     pub instance: InstanceId,
-    /// The life of the instance's registration in which it was assigned.
+    /// The instance's incarnation when the task was assigned.
     pub incarnation: u64,
-    /// Raft index of its assignment: greater wins (fencing token).
+    /// The Raft index of the assignment. It is a fencing token: the greater index wins.
     pub assigned_index: u64,
     /// The desired status.
     pub desired: DesiredStatus,
-    /// What its agent saw.
+    /// The last known status (`lastStatus`).
     pub last: TaskStatus,
-    /// Rises by one with each change that makes an event.
+    /// The version, which increases by one with each change that emits an event.
     pub version: u64,
-    /// In the definition's order.
+    /// The containers, in the definition's order.
     pub containers: Vec<Container>,
-    /// What it takes from its instance until it is STOPPED.
+    /// The resources that the task reserves until it is STOPPED.
     pub reserved: Reservation,
-    /// `family:NAME` unless the caller gave another.
+    /// The task group, which defaults to `family:NAME`.
     pub group: String,
     /// `startedBy`; empty if it was not given.
     pub started_by: String,
@@ -225,30 +225,30 @@ pub struct Task {
     pub tags: Tags,
     /// EC2 | EXTERNAL | FARGATE.
     pub launch_type: String,
-    /// The capacity provider that it was asked for with.
+    /// The capacity provider that the task was requested with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<ProviderName>,
     /// enableExecuteCommand.
     pub enable_execute_command: bool,
-    /// How long its containers may take from SIGTERM to the end.
+    /// How long the containers may take to exit after SIGTERM.
     pub stop_timeout_ms: u64,
-    /// Entered PENDING.
+    /// When the task was created.
     pub created_at: Millis,
-    /// PENDING to RUNNING.
+    /// When the task became RUNNING.
     pub started_at: Option<Millis>,
-    /// First image pull began.
+    /// When the first image pull began.
     pub pull_started_at: Option<Millis>,
-    /// Last image pull ended.
+    /// When the last image pull ended.
     pub pull_stopped_at: Option<Millis>,
     /// When its stop was requested, or it began to end.
     pub stopping_at: Option<Millis>,
-    /// Its containers ended.
+    /// When the containers stopped.
     pub execution_stopped_at: Option<Millis>,
-    /// Became STOPPED.
+    /// When the task became STOPPED.
     pub stopped_at: Option<Millis>,
     /// Why it ends. Set once.
     pub stop_code: Option<StopCode>,
-    /// The same for people. Set once, with the code.
+    /// The human-readable stop reason. It is set once, together with `stop_code`.
     pub stopped_reason: String,
     /// The service that started it.
     #[serde(default)]
@@ -285,13 +285,13 @@ pub struct Task {
 /// The agent's report that a task has run for `healthy-after`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Confirmation {
-    /// It has not come yet, so the task is not healthy.
+    /// The report has not arrived, so the task is not healthy yet.
     Awaited,
-    /// It came at this time.
+    /// The report arrived at this time.
     Received(Millis),
 }
 
-/// Which service a task belongs to, for life.
+/// The service and deployment that a task belongs to. They never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// The service, in the task's cluster.
@@ -301,7 +301,7 @@ pub struct Membership {
 }
 
 impl Task {
-    /// Its own address. It is another task's to take once this one is STOPPED.
+    /// The task's own address. Another task may reuse it once this task is STOPPED.
     #[must_use]
     pub fn address(&self) -> Option<Ipv4Addr> {
         self.network.as_ref()?.address

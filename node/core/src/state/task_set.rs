@@ -1,24 +1,24 @@
-//! Task sets: deployments of a service under an EXTERNAL controller. A caller decides how much there is of each, which of them is
-//! PRIMARY, and when one goes.
+//! Task sets, which are the deployments of a service with an EXTERNAL controller. The controller decides each set's scale, which
+//! set is PRIMARY, and when to delete a set.
 
 use serde::{Deserialize, Serialize};
 
 use super::rollout::Revision;
 use super::service::{Deployment, Service};
-use super::{Dated, State};
+use super::{ExpiringMap, State};
 use crate::documents::{Scale, Tags};
 use crate::ids::{DeploymentId, ServiceKey, TaskSetKey};
 use crate::time::Millis;
 
-/// ECS takes no more task sets of one service, DRAINING ones included.
+/// ECS's limit on task sets per service, including DRAINING sets.
 pub const TASK_SETS_MAX: usize = 5;
 
-/// Whether a task set is as it should be (`stabilityStatus`).
+/// A task set's `stabilityStatus`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stability {
     /// Tasks are missing, too many, not healthy or on instances that are drained.
     Stabilizing,
-    /// As many as wanted, and all are well.
+    /// The set has the desired number of tasks, and all are healthy.
     SteadyState,
 }
 
@@ -36,9 +36,9 @@ impl Stability {
 /// A task set's `status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskSetStatus {
-    /// It serves, and its parameters are the service's.
+    /// The set serves production, and supplies the service's parameters.
     Primary,
-    /// It is beside it.
+    /// The set runs alongside the PRIMARY set.
     Active,
     /// Deleted; its tasks are ending.
     Draining,
@@ -56,7 +56,7 @@ impl TaskSetStatus {
     }
 }
 
-/// A client's idempotency token, and what it was given with. Known as long as its task set is there, and for a day after it left.
+/// A client's idempotency token, with a fingerprint of the request. It is retained until a day after its task set is removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSetToken {
     /// Up to 36 printable characters.
@@ -68,15 +68,15 @@ pub struct TaskSetToken {
 /// The further fields of a deployment that is a task set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSet {
-    /// How much of the service it is.
+    /// The set's share of the service's desired count.
     pub scale: Scale,
-    /// Whether it is as it should be.
+    /// The stability status.
     pub stability: Stability,
-    /// Since when.
+    /// When the stability status last changed.
     pub stability_at: Millis,
-    /// It was deleted.
+    /// Whether the set is being deleted.
     pub is_draining: bool,
-    /// By force: task protection holds none of its tasks.
+    /// Whether the deletion was forced, which overrides task protection.
     pub is_forced: bool,
     /// Its name in the caller's system; not unique, empty if there is none.
     pub external_id: String,
@@ -86,22 +86,22 @@ pub struct TaskSet {
     pub tags: Tags,
 }
 
-/// A task set that has left, for the client that asks for it again with its token: as it was at the end.
+/// The final state of a removed task set, retained for a client that retries the creation with its token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastTaskSet {
-    /// What it was.
+    /// The task set's last record.
     pub deployment: Deployment,
-    /// What it brought.
+    /// The task set's revision.
     pub revision: Option<Revision>,
-    /// When it left.
+    /// When the task set was removed.
     pub at: Millis,
 }
 
-/// Task sets that have left, by service and client token.
-pub(crate) type PastTaskSets = Dated<(ServiceKey, String), PastTaskSet>;
+/// Removed task sets, by service and client token.
+pub(crate) type PastTaskSets = ExpiringMap<(ServiceKey, String), PastTaskSet>;
 
 impl TaskSet {
-    /// Says how it stands from `now` on.
+    /// Sets the stability status, and records the time if the status changed.
     pub(crate) fn stabilize(&mut self, stability: Stability, now: Millis) {
         if self.stability != stability {
             self.stability = stability;
@@ -180,7 +180,7 @@ impl State {
             .or_else(|| made(past()?))
     }
 
-    /// A task set that has left. Only who repeats its creation needs it, so that it is looked for among all of them.
+    /// Finds a removed task set. A linear search is enough, because only a retried creation needs this.
     #[must_use]
     pub fn past_task_set(&self, key: &TaskSetKey) -> Option<&PastTaskSet> {
         let mut all = self.past_task_sets.iter();

@@ -1,4 +1,4 @@
-//! Which tasks belong to an instance, or to a service.
+//! An index of tasks by their instance or service.
 
 use std::iter;
 use std::ops::RangeInclusive;
@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use super::Set;
 use crate::ids::TaskId;
 
-/// Tasks by their owner. Live tasks are separate from ended ones, so that listing the live ones skips no ended one, and a new task is written once.
+/// Task ids by owner. Live and stopped tasks are in separate sets, so listing live tasks never scans stopped tasks, and a new
+/// task needs only one insertion.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TasksOf<K: Ord> {
     live: Set<(K, TaskId)>,
@@ -23,7 +24,7 @@ impl<K: Ord> Default for TasksOf<K> {
 }
 
 impl<K: Ord + Clone> TasksOf<K> {
-    /// The tasks that live, by id.
+    /// The owner's live tasks, ordered by id.
     pub(super) fn live(&self, of: &K) -> impl Iterator<Item = TaskId> {
         self.live.range(span(of)).map(|(_, id)| *id)
     }
@@ -43,7 +44,7 @@ impl<K: Ord + Clone> TasksOf<K> {
         })
     }
 
-    /// A task begins, or has ended. `was_live`: what it did before; `None` if it was not there.
+    /// Inserts a task, or moves it between the two sets. `was_live` is `None` for a new task.
     pub(super) fn put(&mut self, key: (K, TaskId), was_live: Option<bool>, is_live: bool) {
         if let Some(was_live) = was_live {
             self.remove(&key, was_live);

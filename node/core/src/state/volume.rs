@@ -1,4 +1,4 @@
-//! Sticky volumes on an instance: the ones that are tied to it, and every copy that is on its disk.
+//! The stored records of sticky volumes. Each instance records the volumes that are tied to it, and every copy on its disk.
 //!
 //! A release makes the next task start with an empty volume, which is a copy of the next generation. The old copy stays where it is, and no
 //! task uses it again unless an operator chooses it.
@@ -27,13 +27,13 @@ pub struct StickyVolume {
     pub tied_at: Millis,
     /// Whether a task has run with it.
     pub has_data: bool,
-    /// That of the current copy.
+    /// The generation of the current copy.
     #[serde(default = "first_generation", skip_serializing_if = "is_first")]
     pub generation: u64,
     /// The log index at which a task that mounts it became STOPPED without its agent. That task may still run, until the agent reports otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unconfirmed_stop: Option<u64>,
-    /// No task starts with it, because it is being copied or replaced.
+    /// Whether the volume is on hold: no task may start with it, because it is being copied or replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
     /// A restore or a move has filled it, and each task since has failed before it had a container.
@@ -92,7 +92,7 @@ pub struct VolumeCopy {
     pub bytes: Option<u64>,
     /// When a task that mounts it ended, or a file in it was written, whichever is later.
     pub last_used_at: Option<Millis>,
-    /// It was released or deleted. The record then stays, so that its generation is never given again.
+    /// Whether the copy was released or deleted. The record stays, so that its generation is never reused.
     pub is_retired: bool,
     /// A restore or a move has not finished filling it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -102,7 +102,7 @@ pub struct VolumeCopy {
     /// The epoch in which another copy replaced this copy; 0 if none did.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub superseded_in: u64,
-    /// A failed job has asked for the deletion, and no operator has.
+    /// Whether a failed job, rather than an operator, requested the deletion.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_discarded: bool,
     /// The mark on its machine, as last reported.
@@ -113,11 +113,11 @@ pub struct VolumeCopy {
 /// Whether a copy is on its instance's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyStatus {
-    /// It is.
+    /// The copy is on the disk.
     Present,
     /// An operator has deleted it, and the agent has not confirmed that yet.
     Deleting,
-    /// It is not.
+    /// The copy is not on the disk.
     Gone,
 }
 
@@ -204,7 +204,7 @@ impl fmt::Display for VolumeBlock {
 }
 
 impl TaskDefinition {
-    /// Whether its task has to wait while another writes to a sticky volume.
+    /// Whether a task of this definition must wait while another task writes to the sticky volume.
     #[must_use]
     pub fn writes_alone(&self, volume: &str, overrides: &Overrides) -> bool {
         self.writes_to(volume, overrides)
@@ -215,7 +215,8 @@ impl TaskDefinition {
                 .any(|name| name == volume)
     }
 
-    /// Whether its task counts as the one writer of a sticky volume. A task with another command is a job that was meant to run beside the writer.
+    /// Whether a task of this definition counts as the sticky volume's single writer. A task with a command override does not,
+    /// because it is a job that is meant to run next to the writer.
     #[must_use]
     pub fn writes_to(&self, volume: &str, overrides: &Overrides) -> bool {
         let mut read_only = self.features().read_only_volumes.iter();
@@ -344,7 +345,7 @@ impl Instance {
         &mut copies[place]
     }
 
-    /// The instance with the report worked in; `None` if the report has nothing new.
+    /// A copy of the instance with the report applied, or `None` if the report changes nothing.
     #[must_use]
     pub fn with_volume_report(&self, report: &VolumeReport) -> Option<Self> {
         let mut after = self.clone();
@@ -393,7 +394,7 @@ impl State {
             .map(|one| (one.id, one.sticky_volumes[name].generation))
     }
 
-    /// One that no known copy of the volume has.
+    /// A generation number above that of every known copy of the volume.
     #[must_use]
     pub fn unused_generation(&self, cluster: &ClusterName, name: &str) -> u64 {
         let copies = self
@@ -444,7 +445,7 @@ impl State {
         Some(VolumeBlock::Written(name.to_owned(), writer.id))
     }
 
-    /// The task that counts as the volume's one writer. Of several, the oldest.
+    /// The task that counts as the volume's single writer. If several tasks qualify, the oldest is returned.
     #[must_use]
     pub fn volume_writer<'a>(&'a self, holder: &'a Instance, name: &'a str) -> Option<&'a Task> {
         self.tasks_mounting(holder, name)

@@ -85,7 +85,8 @@ impl State {
             && holder.is_some_and(|it| !it.connected && it.is_current(copy))
     }
 
-    /// A sentence, with a space before it, on how to keep such a copy. It is empty if no instance has one.
+    /// Advice on keeping the data of a machine that joined again as a new instance. It starts with a space, or is empty if no
+    /// instance has such a copy.
     #[must_use]
     pub fn rejoin_advice(&self, cluster: &ClusterName, name: &str) -> String {
         let found = self

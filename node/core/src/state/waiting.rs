@@ -1,8 +1,8 @@
-//! Tasks in PROVISIONING: they wait for room with their capacity provider, on no instance.
+//! Waiting tasks, which have no instance yet because their capacity provider is full. The API shows them as PROVISIONING.
 //!
-//! They have their own table, because a [`super::Task`] is on one instance for life, and its invariants (reservations, ports, assignments) would
-//! otherwise need exceptions. One that is placed leaves the table and becomes a task with the same id; one that is stopped first stays, STOPPED,
-//! until its retention ends.
+//! They have their own table, because a [`super::Task`] always has an instance, and its invariants (reservations, ports,
+//! assignments) would otherwise need exceptions. When a waiting task is placed, it leaves this table and becomes a task with the
+//! same id. If it is stopped first, it stays here as STOPPED until its retention period ends.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::command::NewWaiting;
 use crate::ids::{ClusterName, ServiceKey};
 use crate::time::Millis;
 
-/// ECS: tasks of one cluster in PROVISIONING.
+/// ECS's limit on PROVISIONING tasks per cluster.
 pub(crate) const WAITING_MAX: usize = 500;
 
 /// A task that waits, or was stopped while it did.
@@ -19,9 +19,9 @@ pub(crate) const WAITING_MAX: usize = 500;
 pub struct WaitingTask {
     /// The requested task.
     pub new: NewWaiting,
-    /// Its place in the queue of its cluster: the lowest is looked at first. 0 for one of a service, which stands in none.
+    /// The position in the cluster's queue, lowest first. It is 0 for a service's task, which is not queued.
     pub number: u64,
-    /// When it was asked for.
+    /// When it was requested.
     pub created_at: Millis,
     /// Its end, if it was stopped while it waited.
     pub stopped: Option<WaitingStop>,
@@ -30,16 +30,16 @@ pub struct WaitingTask {
 /// How a task ended before it was placed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingStop {
-    /// When.
+    /// When the task was stopped.
     pub at: Millis,
-    /// Why, in ECS's codes.
+    /// ECS's stop code.
     pub code: StopCode,
-    /// Why, for people.
+    /// The human-readable reason.
     pub reason: String,
 }
 
 impl WaitingTask {
-    /// Whether it is of that service.
+    /// Whether the task belongs to the service.
     #[must_use]
     pub fn is_of(&self, service: &ServiceKey) -> bool {
         let member = self.new.service.as_ref();
@@ -64,7 +64,7 @@ impl WaitingTask {
         }
     }
 
-    /// Rises by one with each change that makes an event.
+    /// The version, which increases by one with each change that emits an event.
     #[must_use]
     pub const fn version(&self) -> u64 {
         match self.stopped {
@@ -74,10 +74,10 @@ impl WaitingTask {
     }
 }
 
-/// The tasks that wait in one cluster, but for those of services; there while there are any.
+/// The counters of a cluster's queue of standalone waiting tasks. The record exists only while the queue has tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// Whose.
+    /// The cluster.
     pub cluster: ClusterName,
     /// Rises with each pass; a step that was decided on an older count is rejected.
     pub steps: u64,
@@ -85,6 +85,6 @@ pub struct Queue {
     pub changes: u64,
     /// The number of the task that joined last.
     pub last_number: u64,
-    /// When they have to be looked at.
+    /// When the queue is next due for reconciliation.
     pub look_at: Millis,
 }

@@ -1,4 +1,4 @@
-//! How tables and their indexes change together. Called by `apply` and, at start, by `snapshot`; by nothing else.
+//! Writes to the state's tables and keeps their indexes consistent. `apply` and the snapshot reader use these functions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,8 +11,9 @@ use crate::ids::{DefinitionId, Family, TaskId};
 use crate::state::FamilyRecord;
 use crate::time::Millis;
 
-/// How many instances of its zone an instance is compared with when it registers: enough to meet one of each frequent kind.
-const ASKED_FOR_ATTRIBUTES: usize = 16;
+/// How many instances of its zone a registering instance's attributes are compared with. This is enough to find each common kind
+/// of instance.
+const ATTRIBUTE_SAMPLE_SIZE: usize = 16;
 
 impl State {
     pub(crate) fn put_cluster(&mut self, cluster: Cluster) {
@@ -33,7 +34,7 @@ impl State {
     }
 
     pub(crate) fn put_definition(&mut self, definition: TaskDefinition) {
-        self.forget_deletion(&definition.id);
+        self.unindex_deletion(&definition.id);
         if let Some(at) = definition.purge_at {
             self.index.deletions.insert((at, definition.id.clone()));
         }
@@ -42,12 +43,12 @@ impl State {
     }
 
     pub(crate) fn remove_definition(&mut self, id: &DefinitionId) {
-        self.forget_deletion(id);
+        self.unindex_deletion(id);
         self.definitions.remove(id);
     }
 
-    fn forget_deletion(&mut self, id: &DefinitionId) {
-        // Mostly nothing is being deleted: then the revision need not be looked up.
+    fn unindex_deletion(&mut self, id: &DefinitionId) {
+        // Usually no revision is being deleted, so the lookup can be skipped.
         if self.index.deletions.is_empty() {
             return;
         }
@@ -56,7 +57,7 @@ impl State {
         }
     }
 
-    /// Cluster and token are an instance's for life.
+    /// Stores an instance. Its cluster and token never change, so they are indexed only on the first insertion.
     pub(crate) fn put_instance(&mut self, mut instance: Instance) {
         let before = self.instances.get(&instance.id).map(Arc::clone);
         let known = before.as_ref().map(|before| &before.attributes);
@@ -87,13 +88,13 @@ impl State {
         self.instances.insert(instance.id, instance);
     }
 
-    /// Instances of one kind have equal attributes: one copy for many is less memory, and near at hand when placement compares them.
+    /// Shares one attribute map between instances with equal attributes. This saves memory, and improves cache locality during placement.
     fn share_attributes(&self, before: Option<&Instance>, instance: &mut Instance) {
         let placement_index = self.index.placement_index.get(&instance.cluster);
         let zone =
             placement_index.and_then(|placement_index| placement_index.zones.get(instance.zone()));
         let some = zone.into_iter().flat_map(|zone| zone.values());
-        let some = some.take(ASKED_FOR_ATTRIBUTES).map(Arc::as_ref);
+        let some = some.take(ATTRIBUTE_SAMPLE_SIZE).map(Arc::as_ref);
         let equal = before
             .into_iter()
             .chain(some)
@@ -159,7 +160,7 @@ impl State {
             self.index.tasks_by_cluster.insert(place);
         }
         if was_live != Some(is_live) {
-            self.put_life(&task, was_live, is_live);
+            self.index_live_status(&task, was_live, is_live);
         }
         self.count_task(before, Some(&task));
         let stopping = before.and_then(stopping_key);
@@ -191,9 +192,9 @@ impl State {
             .shift(was.and_then(of), is.and_then(of));
     }
 
-    /// A task begins, or has ended.
-    fn put_life(&mut self, task: &Task, was_live: Option<bool>, is_live: bool) {
-        // One that had ended before it came here was never counted.
+    /// Updates the indexes for a task that is new or has stopped.
+    fn index_live_status(&mut self, task: &Task, was_live: Option<bool>, is_live: bool) {
+        // A task that is inserted as already stopped was never counted.
         if is_live || was_live.is_some() {
             self.count_in_group(task, is_live);
         }
@@ -230,8 +231,8 @@ impl State {
     }
 }
 
-/// Moves a row of an index from where it was to where it is; either may be nowhere. Where nothing changes the index is left alone: also a
-/// row that is put again, or is not there, would cost a copy of the way to it.
+/// Replaces the key `was` with the key `is` in an index. Either may be `None`. Equal keys leave the index untouched, because even
+/// a redundant write copies a path of the persistent set.
 pub(super) fn shift<K: Ord + Clone>(index: &mut Set<K>, was: Option<K>, is: Option<K>) {
     if was == is {
         return;
@@ -246,15 +247,15 @@ pub(super) fn shift<K: Ord + Clone>(index: &mut Set<K>, was: Option<K>, is: Opti
 
 /// The task's key in the index `stopping`, if it is stopping and not STOPPED.
 pub(super) fn stopping_key(task: &Task) -> Option<(Millis, TaskId)> {
-    let told = task.must_stop() && task.holds_resources();
+    let is_stop_requested = task.must_stop() && task.holds_resources();
     let at = task
         .drain
         .map_or(task.stopping_at, |drain| drain.released_at)
-        .filter(|_| told)?;
+        .filter(|_| is_stop_requested)?;
     Some((at.plus_ms(task.stop_timeout_ms), task.id))
 }
 
-/// Where the index `stopped` has the task.
+/// The task's key in the index `stopped`.
 pub(super) fn stopped_key(task: &Task) -> Option<(Millis, TaskId)> {
     task.stopped_at.map(|at| (at, task.id))
 }

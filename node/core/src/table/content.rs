@@ -17,7 +17,7 @@ pub const SECRET: &str = "secretsmanager:secret";
 /// Where a blob is kept.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlobPlace {
-    /// Some may have left the cluster.
+    /// The nodes that store the blob. Some may have left the cluster.
     pub holders: BTreeSet<NodeId>,
     /// Whether the bucket has it.
     pub is_in_bucket: bool,
@@ -26,7 +26,7 @@ pub struct BlobPlace {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Indexes {
     secrets: OrdSet<(Millis, String)>,
-    /// No entry is 0.
+    /// The total size of the blobs in each place. Zero totals are removed.
     blob_bytes: OrdMap<BlobPlace, u64>,
 }
 

@@ -166,7 +166,7 @@ impl Table {
         self.resources_from(kind, prefix, "")
     }
 
-    /// The same, without those whose id is below `first`.
+    /// Like [`Self::resources`], but skips resources whose id sorts before `first`.
     pub fn resources_from<'a>(
         &'a self,
         kind: &str,
@@ -194,7 +194,7 @@ impl Table {
         self.parts_from(of, prefix, "")
     }
 
-    /// The same, without those whose name is below `least`.
+    /// Like [`Self::parts`], but skips parts whose name sorts before `least`.
     pub fn parts_from<'a>(
         &'a self,
         of: &RowKey,
@@ -273,7 +273,7 @@ impl Table {
         Ok(())
     }
 
-    /// Deletes up to `limit` rows whose time has come.
+    /// Deletes up to `limit` expired rows that no other row refers to.
     pub(crate) fn expire(&mut self, now: Millis, limit: usize) {
         let due = self.expiries.iter().take_while(|(at, _)| *at <= now);
         let due = due

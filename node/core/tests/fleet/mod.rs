@@ -1,7 +1,7 @@
-//! A fleet of four instances and three services, what may happen to it, and a leader that does its duties after each happening.
+//! A simulated fleet of four instances and three services. Random actions change it, and the leader reconciles after each action.
 
-mod judge;
-pub(crate) mod real;
+mod checker;
+pub(crate) mod forecasts;
 mod sets;
 
 use std::collections::BTreeMap;
@@ -31,10 +31,10 @@ const INSTANCES: u128 = 4;
 /// The service that has task sets.
 const EXTERNAL: u8 = 2;
 
-/// What may happen.
+/// A user's action, an agent's report or a fault.
 #[derive(Clone, Debug)]
-pub(crate) enum Happening {
-    /// A service is made, or updated if it is there: desired count, percentages, whether something is deployed, whether the breaker is on.
+pub(crate) enum Action {
+    /// Creates a service, or updates it if it exists.
     Want {
         service: u8,
         desired: u64,
@@ -42,15 +42,15 @@ pub(crate) enum Happening {
         deploys: bool,
         breaker: bool,
     },
-    /// Something becomes of the task sets of the one that has them.
+    /// Changes the task sets of the EXTERNAL service.
     Sets(Move),
     /// A service is deleted.
     Delete { service: u8 },
     /// The newest service deployment of a service is stopped.
     StopDeployment { service: u8, is_rollback: bool },
-    /// Each task whose number has a bit in `which` goes on: starts to run, ends as told.
+    /// Each task selected by the bit mask `which` reaches its desired status.
     GoOn { which: u64 },
-    /// Each of those ends by itself.
+    /// Each task selected by the bit mask `which` exits unexpectedly.
     Break { which: u64 },
     /// An instance is drained, or takes tasks again.
     Drain { instance: u128, is_draining: bool },
@@ -62,13 +62,13 @@ pub(crate) enum Happening {
     Protect { which: u64 },
     /// Time passes.
     Wait { ms: u64 },
-    /// Duties are decided, then a task breaks, then they are proposed.
+    /// Tasks exit between the planning of commands and their application.
     Outrun { which: u64 },
-    /// All instances are there, all tasks do as they should.
+    /// All instances register, and all tasks reach their desired status.
     AllWell,
 }
 
-pub(crate) fn happening() -> impl Strategy<Value = Happening> {
+pub(crate) fn action() -> impl Strategy<Value = Action> {
     let percent = prop_oneof![
         3 => Just((100, 200)), 2 => Just((50, 100)), 1 => Just((0, 100)), 1 => Just((50, 150)), 1 => Just((0, 200)),
         1 => Just((100, 100)), 1 => Just((75, 125))
@@ -83,19 +83,19 @@ pub(crate) fn happening() -> impl Strategy<Value = Happening> {
     ];
     prop_oneof![
         6 => (0_u8..3, 0_u64..7, percent, any::<bool>(), any::<bool>()).prop_map(
-            |(service, desired, percent, deploys, breaker)| Happening::Want { service, desired, percent, deploys, breaker }),
-        4 => any_move().prop_map(Happening::Sets),
-        1 => (0_u8..3).prop_map(|service| Happening::Delete { service }),
-        1 => (0_u8..2, any::<bool>()).prop_map(|(service, is_rollback)| Happening::StopDeployment { service, is_rollback }),
-        8 => any::<u64>().prop_map(|which| Happening::GoOn { which }),
-        2 => Just(Happening::GoOn { which: u64::MAX }),
-        2 => (any::<u64>(), any::<u64>()).prop_map(|(a, b)| Happening::Break { which: a & b }),
-        1 => (instance.clone(), any::<bool>()).prop_map(|(instance, is_draining)| Happening::Drain { instance, is_draining }),
-        1 => instance.clone().prop_map(|instance| Happening::Lose { instance }),
-        1 => instance.prop_map(|instance| Happening::Register { instance }),
-        1 => any::<u64>().prop_map(|which| Happening::Protect { which }),
-        8 => wait.prop_map(|ms| Happening::Wait { ms }),
-        2 => any::<u64>().prop_map(|which| Happening::Outrun { which }),
+            |(service, desired, percent, deploys, breaker)| Action::Want { service, desired, percent, deploys, breaker }),
+        4 => any_move().prop_map(Action::Sets),
+        1 => (0_u8..3).prop_map(|service| Action::Delete { service }),
+        1 => (0_u8..2, any::<bool>()).prop_map(|(service, is_rollback)| Action::StopDeployment { service, is_rollback }),
+        8 => any::<u64>().prop_map(|which| Action::GoOn { which }),
+        2 => Just(Action::GoOn { which: u64::MAX }),
+        2 => (any::<u64>(), any::<u64>()).prop_map(|(a, b)| Action::Break { which: a & b }),
+        1 => (instance.clone(), any::<bool>()).prop_map(|(instance, is_draining)| Action::Drain { instance, is_draining }),
+        1 => instance.clone().prop_map(|instance| Action::Lose { instance }),
+        1 => instance.prop_map(|instance| Action::Register { instance }),
+        1 => any::<u64>().prop_map(|which| Action::Protect { which }),
+        8 => wait.prop_map(|ms| Action::Wait { ms }),
+        2 => any::<u64>().prop_map(|which| Action::Outrun { which }),
     ]
 }
 
@@ -105,11 +105,11 @@ pub(crate) struct Fleet {
     now: Millis,
     mint: IdGenerator,
     deployments: u64,
-    /// Of each instance.
+    /// The memory of each instance.
     memory_mib: u64,
-    /// Since when which instances say nothing.
+    /// The silent instances, each with the start of its silence.
     silent: BTreeMap<InstanceId, Millis>,
-    /// Who hears of it all.
+    /// Checks all emitted events.
     reader: Reader,
 }
 
@@ -143,7 +143,7 @@ fn definition(revision: u64) -> DefinitionId {
 }
 
 impl Fleet {
-    /// Where there is little memory not all of it finds room.
+    /// Creates a fleet with `memory_mib` per instance. With little memory, some tasks cannot be placed.
     pub(crate) fn new(memory_mib: u64) -> Self {
         let mut fleet = Self {
             state: State::default(),
@@ -191,7 +191,7 @@ impl Fleet {
         let index = self.state.applied_index() + 1;
         let mut applied = apply(&mut self.state, index, &entry);
         assert_eq!(self.state.check(), []);
-        self.reader.hear(&applied.events, &self.state);
+        self.reader.consume(&applied.events, &self.state);
         applied.outcomes.remove(0)
     }
 
@@ -200,24 +200,24 @@ impl Fleet {
         assert!(outcome.is_ok(), "{command:?}: {outcome:?}");
     }
 
-    /// Lets it happen, and then the leader does its duties.
-    pub(crate) fn go(&mut self, happening: &Happening) -> Result<(), TestCaseError> {
-        match *happening {
-            Happening::Want { .. } => self.want(happening),
-            Happening::Sets(ref wanted) => self.go_on_with_sets(wanted),
-            Happening::Delete { service } => {
+    /// Performs an action, and then reconciles until no command is due.
+    pub(crate) fn go(&mut self, action: &Action) -> Result<(), TestCaseError> {
+        match *action {
+            Action::Want { .. } => self.want(action),
+            Action::Sets(ref wanted) => self.go_on_with_sets(wanted),
+            Action::Delete { service } => {
                 let _ = self.apply(Command::DeleteService {
                     service: key(service),
                     force: true,
                 });
             }
-            Happening::StopDeployment {
+            Action::StopDeployment {
                 service,
                 is_rollback,
             } => self.stop_deployment(service, is_rollback),
-            Happening::GoOn { which } => self.go_on(which),
-            Happening::Break { which } => self.break_some(which),
-            Happening::Drain {
+            Action::GoOn { which } => self.go_on(which),
+            Action::Break { which } => self.break_some(which),
+            Action::Drain {
                 instance,
                 is_draining,
             } => {
@@ -227,18 +227,18 @@ impl Fleet {
                     is_draining,
                 });
             }
-            Happening::Lose { instance } => self.lose(instance),
-            Happening::Register { instance } => self.register(instance),
-            Happening::Protect { which } => {
+            Action::Lose { instance } => self.lose(instance),
+            Action::Register { instance } => self.register(instance),
+            Action::Protect { which } => {
                 let tasks = self.some(which).iter().map(|task| task.id).collect();
                 self.must(Command::ProtectTasks {
                     tasks,
                     for_ms: Some(60_000),
                 });
             }
-            Happening::Wait { ms } => self.now = self.now.plus_ms(ms),
-            Happening::Outrun { which } => self.outrun(which)?,
-            Happening::AllWell => {
+            Action::Wait { ms } => self.now = self.now.plus_ms(ms),
+            Action::Outrun { which } => self.outrun(which)?,
+            Action::AllWell => {
                 (1..=INSTANCES).for_each(|number| self.register(number));
                 self.go_on(u64::MAX);
             }
@@ -259,56 +259,56 @@ impl Fleet {
 
     fn lead(&mut self) -> Result<(), TestCaseError> {
         for round in 0.. {
-            prop_assert!(round < 60, "duties come to no end");
-            let owed = self.owed();
-            if owed.is_empty() {
+            prop_assert!(round < 60, "reconciliation does not converge");
+            let due = self.due();
+            if due.is_empty() {
                 return Ok(());
             }
-            for command in owed {
+            for command in due {
                 let before = self.state.clone();
                 let outcome = self.apply(command.clone());
                 prop_assert!(outcome.is_ok(), "{:?}: {:?}", command, outcome);
-                judge::check(&before, &self.state, &command)?;
+                checker::check(&before, &self.state, &command)?;
                 self.is_explained(&before, &command)?;
             }
         }
         Ok(())
     }
 
-    fn owed(&mut self) -> Vec<Command> {
-        let heard = self.heard();
+    fn due(&mut self) -> Vec<Command> {
+        let liveness = self.liveness();
         let policy = Policy::default();
-        reconcile(&self.state, &heard, &policy, self.now, &mut self.mint)
+        reconcile(&self.state, &liveness, &policy, self.now, &mut self.mint)
     }
 
-    /// What is proposed too late must be refused, or do no harm.
+    /// Applies stale commands, which must either be rejected or be harmless.
     fn outrun(&mut self, which: u64) -> Result<(), TestCaseError> {
         self.now = self.now.plus_ms(500);
-        let owed = self.owed();
+        let due = self.due();
         self.break_some(which);
-        for command in owed {
+        for command in due {
             let before = self.state.clone();
             if self.apply(command.clone()).is_ok() {
-                judge::check(&before, &self.state, &command)?;
+                checker::check(&before, &self.state, &command)?;
             }
         }
         Ok(())
     }
 
-    fn want(&mut self, happening: &Happening) {
-        if let Some(command) = self.wanted(happening) {
+    fn want(&mut self, action: &Action) {
+        if let Some(command) = self.wanted(action) {
             let _ = self.apply(command);
         }
     }
 
-    fn wanted(&mut self, happening: &Happening) -> Option<Command> {
-        let Happening::Want {
+    fn wanted(&mut self, action: &Action) -> Option<Command> {
+        let Action::Want {
             service,
             desired,
             percent,
             deploys,
             breaker,
-        } = *happening
+        } = *action
         else {
             return None;
         };
@@ -405,7 +405,7 @@ impl Fleet {
         }
     }
 
-    /// Tasks that live and whose number has a bit in `which`.
+    /// The live tasks selected by the bit mask `which`.
     fn some(&self, which: u64) -> Vec<Task> {
         let chosen = |task: &&Task| which >> (task.id.as_u128() % 64) & 1 == 1;
         let live = self.state.tasks().filter(|task| task.holds_resources());
@@ -416,9 +416,9 @@ impl Fleet {
         let mut tasks = self.some(which);
         tasks.retain(|task| !self.silent.contains_key(&task.instance));
         for task in tasks {
-            let is_told = task.desired == DesiredStatus::Stopped;
-            if is_told || task.last < TaskStatus::Running {
-                let status = if is_told {
+            let must_stop = task.desired == DesiredStatus::Stopped;
+            if must_stop || task.last < TaskStatus::Running {
+                let status = if must_stop {
                     TaskStatus::Stopped
                 } else {
                     TaskStatus::Running
@@ -488,10 +488,10 @@ impl Fleet {
         })));
     }
 
-    /// All that is wanted runs and nothing else, unless percentages or a failed deployment stand in the way.
+    /// Checks that exactly the desired tasks run, unless the percentages or a failed deployment prevent that.
     pub(crate) fn is_at_rest(&self) -> Result<(), TestCaseError> {
         self.state
             .services()
-            .try_for_each(|service| judge::is_at_rest(&self.state, service))
+            .try_for_each(|service| checker::is_at_rest(&self.state, service))
     }
 }

@@ -1,4 +1,4 @@
-//! Task sets of the fleet: what may happen to them, and a judge that counts their tasks by who started them.
+//! Generates random changes to the fleet's task sets, and checks each set by counting its tasks by `startedBy`.
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
@@ -10,9 +10,9 @@ use quorate_core::ids::{DefinitionId, DeploymentId, ServiceKey, TaskSetKey};
 use quorate_core::state::{Service, Stability, Task, TaskSet, TaskStatus};
 use quorate_core::{Command, State};
 
-use super::judge::is_healthy;
+use super::checker::is_healthy;
 
-/// What may happen to task sets; `which` chooses one of those that are there.
+/// A change to the task sets. `which` is an index into the existing sets.
 #[derive(Clone, Debug)]
 pub(crate) enum Move {
     Create { percent: u32 },
@@ -36,7 +36,7 @@ fn scale(percent: u32) -> Scale {
     Scale::of_percent(f64::from(percent)).unwrap()
 }
 
-/// The command that makes it happen, if there is such a task set; `number` is one that was never given.
+/// The command for a change, or `None` if the task set does not exist. `number` is an unused deployment id.
 pub(super) fn command(
     service: &Service,
     wanted: &Move,
@@ -100,14 +100,14 @@ fn wanted(service: &Service, set: &TaskSet) -> u64 {
     }
 }
 
-/// Each task set keeps within the percentages of what is wanted of it, and nothing that is protected is stopped but by force.
+/// Checks that each task set stays within its minimum and maximum, and that only a forced deletion stops protected tasks.
 pub(super) fn check(
     before: &State,
     after: &State,
     step: &ServiceStep,
 ) -> Result<(), TestCaseError> {
     let now = after.now();
-    // What was stepped is what it was before: a set that left has no tasks.
+    // Use the service as it was before the step. A set that the step removed has no tasks.
     let service = before.service(&step.key).unwrap();
     for (one, set) in service.task_sets() {
         let desired = wanted(service, set);
@@ -154,7 +154,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// After a long time without faults.
+/// Checks that all task sets have converged after a long time without faults.
 pub(super) fn is_at_rest(state: &State, service: &Service) -> Result<(), TestCaseError> {
     for (one, set) in service.task_sets() {
         let all: Vec<&Task> = tasks(state, &service.key, one.id).collect();

@@ -1,4 +1,4 @@
-//! What holds of every capacity provider strategy: how many tasks each provider gets, and where they go.
+//! Property tests of capacity provider strategies: how many tasks each provider gets, and where they are placed.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -6,12 +6,12 @@ use quorate_core::documents::{
     DefinitionSpec, Document, Launch, Overrides, StrategyItem, check_strategy,
 };
 use quorate_core::ids::{ClusterName, ProviderName, TaskId};
-use quorate_core::placement::{Order, Rules, Tender, share};
+use quorate_core::placement::{Order, ProviderRequest, Rules, share};
 use quorate_core::{Command, IdGenerator, Liveness, Policy, Problem, State, reconcile};
 
 use super::placement::need;
 use super::world::capacity::waits;
-use super::world::{crowd, entry, judge, next};
+use super::world::{checker, crowd, entry, next};
 use super::{config, later, world};
 
 fn strategy() -> impl Strategy<Value = Vec<StrategyItem>> {
@@ -53,7 +53,7 @@ proptest! {
         }
     }
 
-    /// Asked for in two calls or in one, it comes to the same: what is there counts.
+    /// Two calls give the same distribution as one call, because existing tasks are counted.
     #[test]
     fn what_is_there_counts(strategy in strategy(), first in 0_usize..30, second in 0_usize..30) {
         let have = share(&strategy, &[], first);
@@ -93,7 +93,7 @@ proptest! {
             provider: None,
             enable_execute_command: false,
         };
-        let tender = Tender { problem, order, strategy: &strategy, have: &[], most: count };
+        let tender = ProviderRequest { problem, order, strategy: &strategy, have: &[], most: count };
         let shared = tender.place(&mut IdGenerator::new([7; 32]));
         for (item, gets) in strategy.iter().zip(share(&strategy, &[], count)) {
             let mine = shared.tasks.iter().filter(|task| task.provider.as_ref() == Some(&item.provider));
@@ -102,7 +102,7 @@ proptest! {
             prop_assert_eq!(mine.len() + short.map_or(0, |(_, count)| *count), gets);
             for task in mine {
                 let instance = state.instance(&task.instance).unwrap();
-                prop_assert!(judge::is_of(item.provider.as_str(), instance));
+                prop_assert!(checker::is_of(item.provider.as_str(), instance));
             }
         }
         let mut after = state.clone();
@@ -113,7 +113,7 @@ proptest! {
     }
 }
 
-/// More than one step takes: placed in order all the same, each once.
+/// A queue that exceeds one step is still placed in order, and each task only once.
 #[test]
 fn a_long_queue_is_placed_step_by_step() {
     let mut state = State::default();
@@ -131,14 +131,14 @@ fn a_long_queue_is_placed_step_by_step() {
     assert!(next(&mut state, &entry(now, 0, queue)).outcomes[0].is_ok());
     let (mut mint, mut placed) = (IdGenerator::new([7; 32]), Vec::new());
     for number in 1..10 {
-        let owed = reconcile(
+        let due = reconcile(
             &state,
             &Liveness::default(),
             &Policy::default(),
             now,
             &mut mint,
         );
-        for command in owed {
+        for command in due {
             if let Command::PlaceTasks(step) = &command {
                 assert!(step.tasks.len() <= 50, "{}", step.tasks.len());
                 placed.extend(step.tasks.iter().map(|task| task.id));

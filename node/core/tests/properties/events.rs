@@ -1,4 +1,4 @@
-//! What holds of all events: nothing is left out, told twice or out of order, and every node tells the same.
+//! Property tests of events: no event is missing, duplicated or out of order, and every node emits the same events.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -16,23 +16,23 @@ proptest! {
         let (mut state, mut reader) = (State::default(), Reader::default());
         for entry in log.iter().flat_map(one_by_one) {
             let applied = next(&mut state, &entry);
-            reader.hear(&applied.events, &state);
+            reader.consume(&applied.events, &state);
         }
     }
 
-    /// The tail that a node tells which came by a snapshot is the tail of what all others tell.
+    /// A node that starts from a snapshot emits the same subsequent events as a node that replayed the whole log.
     #[test]
     fn two_halves_are_the_whole(log in world::log(), cut in any::<Index>()) {
         let cut = cut.index(log.len() + 1);
-        let told = |state: &mut State, log: &[Entry]| -> Vec<_> {
+        let events_of = |state: &mut State, log: &[Entry]| -> Vec<_> {
             log.iter().flat_map(|entry| next(state, entry).events).collect()
         };
-        let whole = told(&mut State::default(), &log);
-        let mut halves = told(&mut State::default(), &log[..cut]);
+        let whole = events_of(&mut State::default(), &log);
+        let mut halves = events_of(&mut State::default(), &log[..cut]);
         let mut bytes = Vec::new();
         snapshot::write(&after(&log[..cut]), &mut bytes).unwrap();
         let mut late = snapshot::read(&mut bytes.as_slice()).unwrap();
-        halves.extend(told(&mut late, &log[cut..]));
+        halves.extend(events_of(&mut late, &log[cut..]));
         prop_assert_eq!(halves, whole);
     }
 }

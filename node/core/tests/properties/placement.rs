@@ -1,4 +1,4 @@
-//! What holds of every placement: it is the one that a judge would choose, and `apply` takes it.
+//! Property tests of placement: the result matches a naive reference model, and `apply` accepts it.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_core::command::{Asked, Reservation};
+use quorate_core::command::{RequestedRules, Reservation};
 use quorate_core::documents::{PortSpec, ServiceConstraint, ServiceStrategy};
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::placement::{
@@ -14,9 +14,9 @@ use quorate_core::placement::{
 };
 use quorate_core::{Command, Millis, Problem, State, explain, place};
 
+use super::world::checker::{self, Case};
 use super::world::crowd::started;
-use super::world::judge::{self, Case};
-use super::world::{after, crowd, entry, next, wish};
+use super::world::{after, crowd, entry, next, random_rules};
 use super::{config, later, world};
 
 proptest! {
@@ -26,7 +26,7 @@ proptest! {
     fn placement_agrees_with_a_judge_and_apply_takes_it(
         state in crowd::crowd(),
         need in need(),
-        (rules, said) in wish::rules(),
+        (rules, expr) in random_rules::rules(),
         provider in option::weighted(0.3, world::capacity::provider()),
         seed in any::<u64>(),
         count in 0_usize..12,
@@ -35,7 +35,7 @@ proptest! {
         let rules = pool.map_or(rules.clone(), |pool| rules.within(pool));
         let cluster = ClusterName::default_cluster();
         let problem = Problem { state: &state, cluster: &cluster, need: &need, group: "family:web", rules: &rules, seed, count };
-        agrees(&Case { problem: &problem, said: said.as_ref() })?;
+        agrees(&Case { problem: &problem, expr: expr.as_ref() })?;
     }
 
     #[test]
@@ -43,12 +43,12 @@ proptest! {
         let state = after(&log);
         let rules = Rules::default();
         let problem = Problem { state: &state, cluster: &cluster, need: &need, group: "family:web", rules: &rules, seed: 0, count };
-        agrees(&Case { problem: &problem, said: None })?;
+        agrees(&Case { problem: &problem, expr: None })?;
     }
 }
 
-/// Many instances, on most of which the group has a task already: levels too large to be sorted.
-fn throng(sizes: &[u64], mates: &[bool]) -> State {
+/// Builds many instances, most with a task of the group, so that the levels are too large to be sorted.
+fn large_cluster(sizes: &[u64], mates: &[bool]) -> State {
     let mut state = State::default();
     next(&mut state, &world::beginning());
     for (number, memory_mib) in (100..).zip(sizes) {
@@ -90,10 +90,10 @@ proptest! {
         by_zone in any::<bool>(),
         count in 1_usize..400,
     ) {
-        let state = throng(&sizes, &mates);
+        let state = large_cluster(&sizes, &mates);
         prop_assert_eq!(state.check(), []);
         let host = Choice::Spread(Over::Instance);
-        // Said twice, it is the same wish, but no longer one that the indexes are for.
+        // Repeating the strategy does not change the result, but forces the algorithm that uses no index.
         let zone = if by_zone { Choice::of_services() } else { Vec::new() };
         let slow = Rules { strategies: [zone.clone(), vec![host.clone(), host]].concat(), ..Rules::default() };
         let fast = Rules { strategies: zone, ..Rules::default() };
@@ -110,31 +110,31 @@ fn agrees(case: &Case<'_>) -> Result<(), TestCaseError> {
     prop_assert!(plan.placed.len() <= problem.count);
     for (number, placed) in plan.placed.iter().enumerate() {
         let earlier = &plan.placed[..number];
-        prop_assert_eq!(judge::best(case, earlier), Some(placed.instance));
-        prop_assert_eq!(judge::wrong_ports(problem, earlier, placed), None);
+        prop_assert_eq!(checker::best(case, earlier), Some(placed.instance));
+        prop_assert_eq!(checker::wrong_ports(problem, earlier, placed), None);
     }
     let refused: Vec<_> = plan.refused.iter().map(|one| one.instance).collect();
     if plan.placed.len() < problem.count {
-        prop_assert_eq!(judge::best(case, &plan.placed), None);
-        prop_assert_eq!(refused, judge::asked(problem));
+        prop_assert_eq!(checker::best(case, &plan.placed), None);
+        prop_assert_eq!(refused, checker::asked(problem));
     } else {
         prop_assert_eq!(refused, []);
     }
     for instance in problem.state.instances() {
         let is_here = instance.cluster == *problem.cluster;
         let fits = place_on(problem, instance).is_ok();
-        prop_assert!(!is_here || fits == judge::takes(case, instance));
+        prop_assert!(!is_here || fits == checker::takes(case, instance));
     }
     explained(problem, &plan)?;
     apply_takes(problem, &plan)
 }
 
-/// `why` tells of the placement that is really made, leaves no instance out, and says of those that took nothing what `place` says.
+/// Checks that `why` chooses the same instance as `place`, lists every instance, and reports the same refusals.
 fn explained(problem: &Problem<'_>, plan: &Plan) -> Result<(), TestCaseError> {
     let why = why(problem);
-    let mut told: Vec<_> = why.rows.iter().map(|row| row.instance).collect();
-    told.sort();
-    prop_assert_eq!(told, judge::asked(problem));
+    let mut result: Vec<_> = why.rows.iter().map(|row| row.instance).collect();
+    result.sort();
+    prop_assert_eq!(result, checker::asked(problem));
     let one = place(&Problem {
         count: 1,
         ..*problem
@@ -147,12 +147,12 @@ fn explained(problem: &Problem<'_>, plan: &Plan) -> Result<(), TestCaseError> {
         .iter()
         .filter_map(|row| Some((row.instance, row.verdict.as_ref().err()?)))
         .collect();
-    let said: BTreeMap<_, _> = one
+    let reasons: BTreeMap<_, _> = one
         .refused
         .iter()
         .map(|one| (one.instance, &one.why))
         .collect();
-    prop_assert!(chosen.is_some() || refused == said);
+    prop_assert!(chosen.is_some() || refused == reasons);
     let fitting: Vec<_> = why
         .rows
         .iter()
@@ -187,7 +187,7 @@ pub(crate) fn need() -> impl Strategy<Value = Need> {
     })
 }
 
-/// What was placed fits, by the rules of `apply`.
+/// Checks that `apply` accepts the placed tasks.
 fn apply_takes(problem: &Problem<'_>, plan: &Plan) -> Result<(), TestCaseError> {
     let (state, need) = (problem.state, problem.need);
     let is_usable = |state: &State| {
@@ -226,22 +226,23 @@ fn apply_takes(problem: &Problem<'_>, plan: &Plan) -> Result<(), TestCaseError> 
     let applied = next(&mut state, &start);
     prop_assert!(applied.outcomes[0].is_ok(), "{:?}", applied.outcomes);
     prop_assert_eq!(state.check(), []);
-    // Ports and attributes are asked of the definition later, and this one has none; nor has the task a provider.
+    // An explanation takes ports and attributes from the definition, and the provider from the task. This test's definition and
+    // tasks have none.
     let of_provider = |one: &Constraint| matches!(one, Constraint::Capacity(_));
     let is_of_provider = problem.rules.constraints.iter().any(of_provider);
     if need.ports.is_empty() && need.attributes.is_empty() && !is_of_provider {
         for (id, placed) in ids.iter().zip(&plan.placed) {
             let index = state.applied_index();
-            let told = explain::decided(before, index, &start, id).unwrap();
-            let winner = told.why.winner.map(|winner| winner.instance);
+            let result = explain::decided(before, index, &start, id).unwrap();
+            let winner = result.why.winner.map(|winner| winner.instance);
             prop_assert_eq!(winner, Some(placed.instance));
         }
     }
     Ok(())
 }
 
-/// What a call says that asks for this.
-fn asked(problem: &Problem<'_>) -> Asked {
+/// The problem's rules, as a RunTask call would record them.
+fn asked(problem: &Problem<'_>) -> RequestedRules {
     let constraint = |one: &Constraint| match one {
         Constraint::DistinctInstance => Some(("distinctInstance", String::new())),
         Constraint::MemberOf(expression) => Some(("memberOf", expression.to_string())),
@@ -260,7 +261,7 @@ fn asked(problem: &Problem<'_>) -> Asked {
             field: field.trim_end_matches(')').to_owned(),
         }
     });
-    Asked {
+    RequestedRules {
         constraints: constraints.collect(),
         strategies: strategies.collect(),
         seed: problem.seed,

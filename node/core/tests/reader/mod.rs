@@ -1,4 +1,4 @@
-//! A reader of events, who knows nothing else: what it was told has to be all that is, each change once and in order.
+//! Rebuilds a view of the state from events alone, to check that every change is emitted exactly once and in order.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use quorate_core::events::{Event, What};
 use quorate_core::ids::{DeploymentId, InstanceId, TaskId};
 use quorate_core::state::{Rollout, TaskStatus};
 
-/// What was told.
+/// The state as known from events.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     tasks: BTreeMap<TaskId, (u64, TaskStatus)>,
@@ -16,13 +16,13 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Hears what an entry of one command told, and compares with the state behind it.
-    pub(crate) fn hear(&mut self, events: &[Event], after: &State) {
+    /// Consumes the events of a single-command entry, and compares the result with the state after that entry.
+    pub(crate) fn consume(&mut self, events: &[Event], after: &State) {
         for event in events {
             assert_eq!(event.at, after.now());
             self.take(&event.what);
         }
-        // What was forgotten may come again under the same id in a small world.
+        // The generators may reuse the id of a deleted task.
         let is_known = |id: &TaskId| after.task(id).is_some() || after.waiting_task(id).is_some();
         self.tasks.retain(|id, _| is_known(id));
         self.knows_all(after);
@@ -44,7 +44,7 @@ impl Reader {
             What::Fleet(event) => assert!(!event.name.is_empty()),
             What::Deployment { id, rollout, .. } => {
                 let before = self.deployments.insert(*id, *rollout);
-                assert_ne!(before, Some(*rollout), "{id} told twice");
+                assert_ne!(before, Some(*rollout), "duplicate event for {id}");
             }
         }
     }
@@ -56,7 +56,7 @@ impl Reader {
                 assert_eq!(
                     version,
                     before + 1,
-                    "{id}: no version is left out or told twice"
+                    "{id}: a version is missing or duplicated"
                 );
                 assert!(last >= status, "{id} goes back");
             }

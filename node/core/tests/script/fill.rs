@@ -1,8 +1,8 @@
-//! What a script leaves out of a command: ordinary values, so that a script says only what it is about.
+//! Fills in default values for a script's commands, so that a script states only the fields that matter to it.
 
 use serde_json::{Value, json};
 
-/// The command with everything it needs.
+/// Returns the command with all omitted fields filled in.
 #[expect(clippy::too_many_lines, reason = "one arm for each command")]
 pub(crate) fn command(mut command: Value) -> Value {
     if command.is_string() {
@@ -14,7 +14,7 @@ pub(crate) fn command(mut command: Value) -> Value {
         .expect("a command is an object of one member");
     let name = name.clone();
     match name.as_str() {
-        "CreateCluster" => under(
+        "CreateCluster" => fill(
             body,
             json!({"name": "default", "tags": [], "document": "{}"}),
         ),
@@ -24,59 +24,59 @@ pub(crate) fn command(mut command: Value) -> Value {
             let ids = body["ids"].as_array_mut().expect("ids is a list");
             ids.iter_mut().for_each(definition_id);
         }
-        "UpdateCluster" => under(body, json!({"name": "default"})),
-        "PutSetting" => under(body, json!({"principal": null})),
-        "CreateAccessKey" => under(
+        "UpdateCluster" => fill(body, json!({"name": "default"})),
+        "PutSetting" => fill(body, json!({"principal": null})),
+        "CreateAccessKey" => fill(
             body,
             json!({"secret": {"with": "f1", "bytes": [1, 2, 3]}, "by": "", "is_first": false}),
         ),
-        "UpdateAccessKey" => under(
+        "UpdateAccessKey" => fill(
             body,
             json!({"by": "arn:aws:iam::000000000000:user/test", "keeps_one": true}),
         ),
-        "DeleteAccessKey" => under(body, json!({"keeps_one": true})),
+        "DeleteAccessKey" => fill(body, json!({"keeps_one": true})),
         "Tag" | "Untag" => tagged(&mut body["resource"]),
         "StartTasks" => start(body),
-        "StopTask" => under(
+        "StopTask" => fill(
             body,
             json!({"code": "UserInitiated", "reason": "stopped by hand"}),
         ),
         "RegisterInstance" => instance(body),
         "ClaimInstance" => instance(&mut body["new"]),
-        "Disconnect" | "LoseInstance" => under(body, json!({"session": "s1"})),
-        "ChangeVolume" => under(body, json!({"cluster": "default", "name": "data"})),
+        "Disconnect" | "LoseInstance" => fill(body, json!({"session": "s1"})),
+        "ChangeVolume" => fill(body, json!({"cluster": "default", "name": "data"})),
         "ReportVolumes" => volume_report(body),
-        "SetMachineHealth" => under(
+        "SetMachineHealth" => fill(
             body,
             json!({"session": "s1", "problem": null, "warning": null}),
         ),
-        "SetDraining" => under(body, json!({"is_draining": true})),
+        "SetDraining" => fill(body, json!({"is_draining": true})),
         "CreateService" | "UpdateService" => service(body, name == "CreateService"),
         "DeleteService" => {
-            under(body, json!({"force": false}));
+            fill(body, json!({"force": false}));
             service_key(&mut body["service"]);
         }
         "CreateTaskSet" | "UpdateTaskSet" | "DeleteTaskSet" | "MakePrimary" => {
             task_set(body, &name);
         }
-        "StopDeployment" => under(body, json!({"is_rollback": true})),
-        "ContinueDeployment" => under(body, json!({"is_rollback": false})),
+        "StopDeployment" => fill(body, json!({"is_rollback": true})),
+        "ContinueDeployment" => fill(body, json!({"is_rollback": false})),
         "StepService" => step(body),
-        "CreateProvider" => under(
+        "CreateProvider" => fill(
             body,
             json!({"document": "{}", "spec": {"group": null}, "tags": []}),
         ),
-        "UpdateProvider" => under(body, json!({"document": "{}"})),
-        "PutClusterCapacity" => under(
+        "UpdateProvider" => fill(body, json!({"document": "{}"})),
+        "PutClusterCapacity" => fill(
             body,
             json!({"cluster": "default", "capacity": {"providers": [], "strategy": []}}),
         ),
         "QueueTasks" => queue(body),
         "PlaceTasks" => place(body),
-        "ProtectTasks" => under(body, json!({"for_ms": null})),
-        "DeregisterInstance" => under(body, json!({"force": false})),
+        "ProtectTasks" => fill(body, json!({"for_ms": null})),
+        "DeregisterInstance" => fill(body, json!({"force": false})),
         "Observe" => observe(body),
-        "RecordNode" => under(
+        "RecordNode" => fill(
             body,
             json!({"store": "d1", "peer_address": "127.0.0.1:6571", "api_address": "127.0.0.1:6570", "version": "0.1.0"}),
         ),
@@ -91,10 +91,9 @@ pub(crate) fn command(mut command: Value) -> Value {
     command
 }
 
-/// A hash in a script is one number, thirty-two times.
 /// `"copies": [1, 2]` are these generations of the volume `data`.
 fn volume_report(body: &mut Value) {
-    under(
+    fill(
         body,
         json!({"session": "s1", "report": {"assignments_index": 1000, "in_use": [], "copies": []}}),
     );
@@ -109,7 +108,7 @@ fn volume_report(body: &mut Value) {
             }
             generation => json!({"generation": generation}),
         };
-        under(copy, json!({"name": "data", "runtime_name": "data"}));
+        fill(copy, json!({"name": "data", "runtime_name": "data"}));
     }
 }
 
@@ -121,32 +120,33 @@ fn node_change(body: &mut Value) {
     match kind.as_str() {
         "Invite" => {
             let terms = json!({"cluster_id": "c", "expires_at": 5000, "replaces": null, "by": "", "token_hash": 1});
-            under(change, json!({ "invitation": terms }));
-            thirty_two(&mut change["invitation"]["token_hash"]);
+            fill(change, json!({ "invitation": terms }));
+            expand_hash(&mut change["invitation"]["token_hash"]);
         }
         "Join" => {
-            under(
+            fill(
                 change,
                 json!({"token_hash": 1, "store": "d4", "peer_address": "127.0.0.4:6571", "api_address": "127.0.0.4:6570", "version": "0.1.0"}),
             );
-            thirty_two(&mut change["token_hash"]);
+            expand_hash(&mut change["token_hash"]);
         }
         _ => {}
     }
 }
 
-fn thirty_two(value: &mut Value) {
+/// Expands a script's short form of a hash, a single number, to 32 bytes.
+fn expand_hash(value: &mut Value) {
     *value = vec![value.take(); 32].into();
 }
 
-/// Adds what is missing, also inside members that are objects themselves.
-fn under(value: &mut Value, defaults: Value) {
+/// Recursively adds the members of `defaults` that `value` lacks.
+fn fill(value: &mut Value, defaults: Value) {
     let (Value::Object(members), Value::Object(defaults)) = (value, defaults) else {
         return;
     };
     for (name, default) in defaults {
         match members.get_mut(&name) {
-            Some(given) => under(given, default),
+            Some(given) => fill(given, default),
             None => {
                 members.insert(name, default);
             }
@@ -159,7 +159,7 @@ fn definition(body: &mut Value) {
         "network_mode": "bridge", "cpu_units": 0, "memory_mib": 0, "containers": [],
         "requires_attributes": [], "member_of": []
     });
-    under(
+    fill(
         body,
         json!({
             "family": "web", "document": "{}", "spec": spec, "tags": [],
@@ -175,7 +175,7 @@ fn definition_id(id: &mut Value) {
     }
 }
 
-/// `{"Service": "web"}` is one of the cluster `default`, `{"TaskSet": ["web", 2]}` one of its task sets.
+/// `{"Service": "web"}` is a service of the cluster `default`. `{"TaskSet": ["web", 2]}` is a task set of that service.
 fn tagged(resource: &mut Value) {
     match resource
         .as_object_mut()
@@ -193,13 +193,13 @@ fn tagged(resource: &mut Value) {
 }
 
 fn start(body: &mut Value) {
-    under(body, json!({"token": null}));
+    fill(body, json!({"token": null}));
     if let Value::Object(token) = &mut body["token"] {
         let fingerprint = token["fingerprint"]
             .as_u64()
             .expect("a fingerprint is a number below 256");
         token.insert("fingerprint".into(), vec![fingerprint; 32].into());
-        under(&mut body["token"], json!({"cluster": "default"}));
+        fill(&mut body["token"], json!({"cluster": "default"}));
     }
     body["tasks"]
         .as_array_mut()
@@ -208,9 +208,9 @@ fn start(body: &mut Value) {
         .for_each(new_task);
 }
 
-/// `"times": N` is as many tasks, with the ids that follow.
+/// `"times": N` expands to N tasks with consecutive ids.
 fn queue(body: &mut Value) {
-    under(body, json!({"tasks": [], "waiting": []}));
+    fill(body, json!({"tasks": [], "waiting": []}));
     start(body);
     let waiting = body["waiting"].as_array_mut().expect("waiting is a list");
     let mut all = Vec::new();
@@ -235,7 +235,7 @@ fn new_waiting(mut task: Value) -> Value {
         "definition": "web:1", "provider": "a", "group": "family:web", "overrides": "{}", "constraints": [],
         "strategies": []
     });
-    under(
+    fill(
         &mut task,
         json!({
             "cluster": "default", "wish": wish, "reserved": {"cpu_units": 100, "memory_mib": 100, "ports": []},
@@ -253,7 +253,7 @@ fn number(task: &Value) -> String {
 }
 
 fn place(body: &mut Value) {
-    under(
+    fill(
         body,
         json!({"cluster": "default", "seen_steps": 0, "seen_changes": 0, "tasks": [], "look_at": 0}),
     );
@@ -272,7 +272,7 @@ fn new_task(task: &mut Value) {
             "id": format!("c{number}"), "name": "web", "image": "web", "essential": true, "cpu_units": 100,
             "memory_mib": 100, "memory_reservation_mib": 0, "bindings": []
         });
-        under(
+        fill(
             task,
             json!({
                 "cluster": "default", "definition": "web:1", "instance": "i1",
@@ -290,7 +290,7 @@ fn instance(body: &mut Value) {
         "token of {}",
         body["id"].as_str().expect("an instance has an id")
     );
-    under(
+    fill(
         body,
         json!({
             "returning": false, "cluster": "default", "token": token, "session": "s1", "node": 1,
@@ -308,7 +308,8 @@ fn service_key(key: &mut Value) {
     }
 }
 
-/// `"deploy": [1, "web:1"]` is a deployment and what its tasks run; a strategy and its `Balancing` may follow. An update says all of the spec that is not a default.
+/// `"deploy": [1, "web:1"]` is a deployment id and a task definition. A strategy and a `Balancing` may follow. An update must
+/// repeat every non-default field of the spec.
 fn service(body: &mut Value, is_new: bool) {
     let spec = json!({
         "scheduling": "Replica", "controller": "Ecs", "desired_count": 2, "minimum_percent": 100,
@@ -318,25 +319,26 @@ fn service(body: &mut Value, is_new: bool) {
             "enabled": false, "rollback": false, "threshold": {"BoundedPercent": 50}, "reset_on_healthy_task": true
         },
     });
-    under(
+    fill(
         body,
         json!({"key": "web", "document": "{}", "spec": spec, "deploy": null}),
     );
     if is_new {
-        under(
+        fill(
             body,
             json!({"tags": [], "created_by": "arn:aws:iam::000000000000:user/test", "fingerprint": 1}),
         );
         let fingerprint = body["fingerprint"].as_u64().expect("a number below 256");
         body["fingerprint"] = vec![fingerprint; 32].into();
     } else {
-        under(body, json!({"seen_updates": 1}));
+        fill(body, json!({"seen_updates": 1}));
     }
     service_key(&mut body["key"]);
     deploy(body);
 }
 
-/// `"set": 1` is a task set of `web`, `"percent": 50` its scale; otherwise it is whole. `"token": ["a", 1]` is a token and a fingerprint.
+/// `"set": 1` is a task set of `web`. `"percent": 50` is its scale, which defaults to 100. `"token": ["a", 1]` is a token and a
+/// fingerprint.
 fn task_set(body: &mut Value, command: &str) {
     let members = body.as_object_mut().expect("a task set is an object");
     let percent = members.remove("percent").unwrap_or(100.into());
@@ -344,7 +346,7 @@ fn task_set(body: &mut Value, command: &str) {
     let scale = json!((percent * 1_000_000.0) as u64);
     if command == "CreateTaskSet" {
         let optional = json!({"service": "web", "external_id": "", "token": null, "tags": []});
-        under(body, optional);
+        fill(body, optional);
         if let Value::Array(pair) = body["token"].clone() {
             let fingerprint = pair[1].as_u64().expect("a number below 256");
             body["token"] = json!({"token": pair[0], "fingerprint": vec![fingerprint; 32]});
@@ -360,7 +362,7 @@ fn task_set(body: &mut Value, command: &str) {
     match command {
         "UpdateTaskSet" => *body = json!({"key": key, "scale": scale}),
         "DeleteTaskSet" => {
-            under(body, json!({"force": false}));
+            fill(body, json!({"force": false}));
             body["key"] = key;
         }
         _ => *body = key,
@@ -382,7 +384,7 @@ fn deploy(body: &mut Value) {
 }
 
 fn step(body: &mut Value) {
-    under(
+    fill(
         body,
         json!({
             "key": "web", "seen_steps": 1, "seen_changes": 0, "seen_losses": 0, "start": [], "stop": [], "turns": [],
@@ -397,9 +399,9 @@ fn step(body: &mut Value) {
 }
 
 fn observe(body: &mut Value) {
-    under(body, json!({"session": "s1"}));
+    fill(body, json!({"session": "s1"}));
     for task in body["tasks"].as_array_mut().expect("tasks is a list") {
-        under(
+        fill(
             task,
             json!({
                 "containers": [], "pull_started_at": null, "pull_stopped_at": null,
@@ -410,7 +412,7 @@ fn observe(body: &mut Value) {
             .as_array_mut()
             .expect("containers is a list")
         {
-            under(
+            fill(
                 container,
                 json!({
                     "name": "web", "runtime_id": "", "exit_code": null, "reason": "", "image_digest": "",

@@ -1,34 +1,34 @@
-//! Runs one script and writes down what came of it.
+//! Runs one golden script and records its output.
 //!
 //! The steps, each on one line at the left margin; `#` begins a comment:
 //!
 //! ```text
 //! at MS apply COMMAND            one entry of one command (serde's JSON; `fill` adds what a script leaves out)
-//! at MS apply [COMMAND, ...]     one entry of several
-//! at MS apply request N COMMAND  the same, as request N; otherwise each has a request of its own
-//! at MS duties office=MS iN=MS   what a leader owes at that time, that long in office, having heard of iN that long ago
+//! at MS apply [COMMAND, ...]     one entry of several commands
+//! at MS apply request N COMMAND  an entry with request id N; by default each command gets a new id
+//! at MS duties office=MS iN=MS   prints the due commands; `office` is the time as leader, `iN` an instance's silence
 //! place COUNT KEY=VALUE ...      cluster, group, cpu, memory, gpus, ports (`tcp/80`; port 0 is any), attributes, volumes, distinct=yes, seed,
 //!                                awsvpc=yes, provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
-//! place on iN KEY=VALUE ...      the same, on one instance
-//! place why KEY=VALUE ...        the same: why the next goes where it goes
-//! at MS lead office=MS iN=MS     the same, done, until nothing is owed
+//! place on iN KEY=VALUE ...      places a task on the given instance
+//! place why KEY=VALUE ...        explains where the next task would go
+//! at MS lead office=MS iN=MS     reconciles and applies commands until none is due
 //! at MS propose office=MS iN=MS  one pass of the leader, whose commands are not applied yet
-//! at MS commit                   applies them, after whatever came in between
+//! at MS commit                   applies the proposed commands, after any steps in between
 //! at MS report VERB tN ...       agents see tasks `running`, `steady` (after `healthy-after`), `failed` (before they ran), `refused` (by
-//!                                the runtime), `ended` (after they ran) or `stopped` (as told); `all VERB` means all whom it may concern
-//! at MS plan COMMAND             what would come of a change, or of `[COMMAND, ...]`
-//! why tN                         why a task is where it is; `why tN now`: as if nobody remembered; `why service NAME`: of its next task
+//!                                the runtime), `ended` (after they ran) or `stopped` (on request); `all VERB`: every such task
+//! at MS plan COMMAND             forecasts the effect of a command, or of `[COMMAND, ...]`
+//! why tN                         explains a placement; `why tN now`: without history; `why service NAME`: for its next task
 //! show KIND ID                   a row: task, instance, cluster, definition, family, token, node, service, rollout, events, provider,
 //!                                waiting (a task), queue (a cluster's); or `show tasks`, `show volumes`, `show impaired`
 //! ```
 //!
 //! Ids are short: `t1` is a task, `i1` an instance, `s1` a session, `d1` a store (disk), `c1` a container.
 
+mod explanations;
 pub(crate) mod fill;
 pub(crate) mod seen;
 mod show;
 mod step;
-mod tell;
 pub(crate) mod words;
 
 use std::collections::BTreeMap;
@@ -50,15 +50,15 @@ use serde_json::Value;
 use seen::Seen;
 use words::{Words, long, port_spec, short};
 
-/// Ids that duties mint in a script start here.
+/// Generated ids start after this number.
 const MINTED: u64 = 100;
 
 /// Requests that a script does not number start here.
 const OWN_REQUESTS: u128 = 1_000_000;
 
-/// The script's text with what its steps really come to.
+/// Returns the script's text with the actual output of each step.
 pub(crate) fn run(name: &str, text: &str, seen: &mut Seen) -> String {
-    let mut stage = Stage {
+    let mut runner = Runner {
         state: State::default(),
         requests: OWN_REQUESTS,
         mint: IdGenerator::counting(MINTED),
@@ -70,28 +70,28 @@ pub(crate) fn run(name: &str, text: &str, seen: &mut Seen) -> String {
         if line.starts_with(' ') {
             continue;
         }
-        stage.out.push_str(line);
-        stage.out.push('\n');
+        runner.out.push_str(line);
+        runner.out.push('\n');
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         let place = format!("{name}:{}", number + 1);
-        stage.step(line, seen, &place);
-        stage.check(&place);
+        runner.step(line, seen, &place);
+        runner.check(&place);
     }
-    stage.out
+    runner.out
 }
 
-struct Stage {
+struct Runner {
     state: State,
     requests: u128,
     mint: IdGenerator,
     out: String,
-    decided: Vec<tell::Decided>,
+    decided: Vec<explanations::Decided>,
     proposed: Vec<Command>,
 }
 
-impl Stage {
+impl Runner {
     fn step(&mut self, line: &str, seen: &mut Seen, place: &str) {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         match verb {
@@ -107,7 +107,7 @@ impl Stage {
                     ("apply", what) => self.apply(at, what, seen, place),
                     ("duties", what) => self.reconcile(at, what),
                     ("lead", what) => self.lead(at, what, seen),
-                    ("propose", what) => self.proposed = self.owed(at, what),
+                    ("propose", what) => self.proposed = self.due(at, what),
                     ("commit", "") => self.commit(at, seen),
                     ("report", what) => self.report(at, what),
                     ("plan", what) => self.plan(at, what, place),
@@ -116,13 +116,13 @@ impl Stage {
             }
             "place" => self.place(rest, seen),
             "why" => {
-                for line in tell::why(&self.state, &self.decided, rest) {
-                    self.say(&line);
+                for line in explanations::why(&self.state, &self.decided, rest) {
+                    self.print(&line);
                 }
             }
             "show" => {
                 let shown = show::show(&self.state, rest);
-                self.say(&shown);
+                self.print(&shown);
             }
             other => panic!("{place}: {other} is no step"),
         }
@@ -158,25 +158,25 @@ impl Stage {
                 Ok(reply) => format!("ok {}", short(reply)),
                 Err(rejection) => format!("rejected {}", short(rejection)),
             };
-            self.say(&line);
+            self.print(&line);
         }
         if !applied.changes.is_empty() {
             let changes: Vec<String> = applied.changes.iter().map(change).collect();
-            self.say(&format!("changed {}", changes.join(", ")));
+            self.print(&format!("changed {}", changes.join(", ")));
         }
     }
 
     fn reconcile(&mut self, now: Millis, what: &str) {
-        let owed = self.owed(now, what);
-        if owed.is_empty() {
-            self.say("nothing");
+        let due = self.due(now, what);
+        if due.is_empty() {
+            self.print("nothing");
         }
-        for command in &owed {
-            self.say(&format!("owed {}", short::<Command>(command)));
+        for command in &due {
+            self.print(&format!("owed {}", short::<Command>(command)));
         }
     }
 
-    fn owed(&mut self, now: Millis, what: &str) -> Vec<Command> {
+    fn due(&mut self, now: Millis, what: &str) -> Vec<Command> {
         let words = Words::parse(what);
         let instance = |(name, silent): (&str, &str)| -> Option<(InstanceId, u64)> {
             Some((
@@ -185,39 +185,45 @@ impl Stage {
             ))
         };
         let silent_ms: BTreeMap<_, _> = words.pairs().filter_map(instance).collect();
-        let heard = Liveness {
+        let liveness = Liveness {
             office_ms: words.number("office", 0),
             silent_ms,
         };
-        reconcile(&self.state, &heard, &Policy::default(), now, &mut self.mint)
+        reconcile(
+            &self.state,
+            &liveness,
+            &Policy::default(),
+            now,
+            &mut self.mint,
+        )
     }
 
-    /// Does what is owed until nothing is.
+    /// Reconciles and applies commands until none is due.
     fn lead(&mut self, now: Millis, what: &str, seen: &mut Seen) {
         for round in 0.. {
-            assert!(round < 20, "duties come to no end at {now}");
-            let owed = self.owed(now, what);
-            if owed.is_empty() {
+            assert!(round < 20, "reconciliation does not converge at {now}");
+            let due = self.due(now, what);
+            if due.is_empty() {
                 if round == 0 {
-                    self.say("nothing");
+                    self.print("nothing");
                 }
                 return;
             }
-            for command in owed {
-                let said = step::of(&command);
+            for command in due {
+                let description = step::of(&command);
                 let outcome = self.apply_one(now, command, seen);
-                assert_eq!(outcome.err(), None, "a duty is refused");
-                self.say(&said);
+                assert_eq!(outcome.err(), None, "a reconciliation command was rejected");
+                self.print(&description);
             }
         }
     }
 
     fn commit(&mut self, at: Millis, seen: &mut Seen) {
         for command in std::mem::take(&mut self.proposed) {
-            let said = step::of(&command);
+            let description = step::of(&command);
             match self.apply_one(at, command, seen) {
-                Ok(_) => self.say(&said),
-                Err(rejection) => self.say(&format!("rejected {}", short(&rejection))),
+                Ok(_) => self.print(&description),
+                Err(rejection) => self.print(&format!("rejected {}", short(&rejection))),
             }
         }
     }
@@ -241,7 +247,7 @@ impl Stage {
         outcome
     }
 
-    /// `running t1 t2`, `failed t1` (it never ran), `ended t1`, or `all running`: what agents see of the tasks that are not so yet.
+    /// Applies agent reports such as `running t1 t2`, `failed t1` or `all running`. Tasks that already have the status are skipped.
     fn report(&mut self, at: Millis, what: &str) {
         let mut words = what.split(' ');
         let (mut verb, mut named) = (words.next().unwrap_or(""), Vec::new());
@@ -269,17 +275,17 @@ impl Stage {
         }
     }
 
-    /// The ids of what is only thought of are the next that would be minted.
+    /// Prints a forecast. It uses a copy of the id generator, so its tasks get the ids that real tasks would get next.
     fn plan(&mut self, now: Millis, what: &str, place: &str) {
         let (cluster, policy) = (ClusterName::default_cluster(), Policy::default());
         let (change, mut mint) = (commands(what, place), self.mint.clone());
-        let told = forecast(&self.state, &cluster, &change, &policy, now, &mut mint);
-        let lines = told.map_or_else(
+        let result = forecast(&self.state, &cluster, &change, &policy, now, &mut mint);
+        let lines = result.map_or_else(
             |why| vec![format!("rejected {}", short(&why))],
-            |come| tell::of_forecast(&come),
+            |come| explanations::of_forecast(&come),
         );
         for line in lines {
-            self.say(&line);
+            self.print(&line);
         }
     }
 
@@ -291,7 +297,7 @@ impl Stage {
                 Ok(name) => rules.within(Pool::of(&self.state, &name).expect("a provider")),
                 Err(_) => rules,
             },
-            Err(error) => return self.say(&format!("invalid {error}")),
+            Err(error) => return self.print(&format!("invalid {error}")),
         };
         let cluster = words
             .text("cluster", "default")
@@ -335,7 +341,7 @@ impl Stage {
                 Err(why) => refuse(&id, &why),
             });
         } else if what.starts_with("why") {
-            lines = tell::explanation(&why(&problem));
+            lines = explanations::explanation(&why(&problem));
         } else {
             problem.count = what
                 .split(' ')
@@ -351,11 +357,11 @@ impl Stage {
             );
         }
         for line in lines {
-            self.say(&line);
+            self.print(&line);
         }
     }
 
-    fn say(&mut self, lines: &str) {
+    fn print(&mut self, lines: &str) {
         for line in lines.lines() {
             writeln!(self.out, "  {line}").expect("writing to memory");
         }
@@ -375,7 +381,7 @@ impl Stage {
     }
 }
 
-/// One command or several, with everything they need.
+/// Parses one command or a list of commands, and fills in their defaults.
 fn commands(json: &str, place: &str) -> Vec<Command> {
     let value: Value =
         serde_json::from_str(json).unwrap_or_else(|error| panic!("{place}: {error}"));

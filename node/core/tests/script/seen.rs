@@ -1,4 +1,4 @@
-//! Which commands, rejections and refusals the scripts have shown.
+//! Tracks which commands, rejections and placement refusals the scripts cover.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use quorate_core::command::{AccessKeyRejection, NodeRejection, TaskSetRejection}
 use quorate_core::placement::Refusal;
 use quorate_core::{Command, Outcome, Rejection};
 
-/// The names of all variants, and the name of one: a variant that is missing here does not compile.
+/// Defines a list of an enum's variant names, and a function that names a value's variant. Omitting a variant is a compile error.
 macro_rules! variants {
     ($type:ident, $all:ident, $name:ident: $($variant:ident),+ $(,)?) => {
         const $all: &[&str] = &[$(concat!(stringify!($type), "::", stringify!($variant))),+];
@@ -40,12 +40,12 @@ variants!(NodeRejection, OF_NODES, of_nodes: Known, NotInvited, WrongToken, Expi
 variants!(Refusal, REFUSALS, refusal: Capacity, NotActive, AgentDisconnected, Overcommitted, Cpu, Memory, Ports, PortTaken, Gpu, Attribute, MemberOf,
     DistinctInstance, Volume, OldCopy, VolumeBlocked, RuntimeDown, Addresses);
 
-/// What has been shown.
+/// The names of the covered variants.
 #[derive(Default)]
 pub(crate) struct Seen(BTreeSet<&'static str>);
 
 impl Seen {
-    /// A command counts where it was carried out.
+    /// Records an outcome. A command counts as covered only if it succeeded.
     pub(crate) fn outcome(&mut self, what: &Command, outcome: &Outcome) {
         self.0.insert(match outcome {
             Ok(_) => command(what),

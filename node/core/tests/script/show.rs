@@ -1,4 +1,4 @@
-//! Rows of the state, as scripts show them: the members that behaviour is told by.
+//! Formats rows of the state for a script's `show` step, with only the fields that reveal behaviour.
 
 use std::fmt::Write as _;
 

@@ -1,8 +1,8 @@
-//! A duty as scripts show it: a step of a service or of a queue in a few lines, everything else as JSON.
+//! Formats reconciliation commands for scripts. Service and queue steps become a few lines of text, and other commands become JSON.
 
 use quorate_core::Command;
 use quorate_core::command::{NewTask, QueueStep, ServiceStep, Transition};
-use quorate_core::state::Crowd;
+use quorate_core::state::RebalanceNeed;
 
 use super::words::{readable, short};
 
@@ -72,7 +72,7 @@ fn of_step(step: &ServiceStep) -> String {
     if step.wants_room {
         lines.push("wants room".to_owned());
     }
-    if step.crowd != Crowd::None {
+    if step.crowd != RebalanceNeed::None {
         lines.push(format!("waits for a new {:?}", step.crowd).to_lowercase());
     }
     let look = step

@@ -19,19 +19,19 @@ fn id(text: &str) -> Option<(u8, u128)> {
     is_number.then(|| Some((letter, digits.parse().ok()?)))?
 }
 
-/// `i1`.
+/// Parses a short instance id such as `i1`.
 pub(crate) fn instance(text: &str) -> Option<InstanceId> {
     let (letter, number) = id(text)?;
     (letter == b'i').then(|| InstanceId::from_u128(number))
 }
 
-/// `t1`.
+/// Parses a short task id such as `t1`.
 pub(crate) fn task(text: &str) -> Option<TaskId> {
     let (letter, number) = id(text)?;
     (letter == b't').then(|| TaskId::from_u128(tagged(letter, number)))
 }
 
-/// `tcp/80`.
+/// Formats a port as `tcp/80`.
 pub(crate) fn port(host: &HostPort) -> String {
     format!("{}/{}", host.protocol.as_str(), host.port)
 }
@@ -41,7 +41,7 @@ fn host_port(text: &str) -> Option<(&str, u16)> {
     matches!(protocol, "tcp" | "udp").then(|| Some((protocol, port.parse().ok()?)))?
 }
 
-/// `tcp/80`, or `tcp/0` for any.
+/// Parses a port such as `tcp/80`. Port 0 requests a dynamic port.
 pub(crate) fn port_spec(text: &str) -> PortSpec {
     let (protocol, port) = host_port(text).expect("tcp/PORT or udp/PORT");
     let protocol = if protocol == "udp" {
@@ -57,7 +57,7 @@ pub(crate) fn port_spec(text: &str) -> PortSpec {
     }
 }
 
-/// Short forms made long, everywhere in a command.
+/// Expands all short ids and ports in a command.
 pub(crate) fn long(value: Value) -> Value {
     match value {
         Value::String(text) => long_text(text),
@@ -89,7 +89,7 @@ fn long_text(text: String) -> Value {
     }
 }
 
-/// A value as JSON with all ids short; a text stands without quotes.
+/// Formats a value as JSON with short ids. A plain string is printed without quotes.
 pub(crate) fn short<T: Serialize>(value: &T) -> String {
     match shortened(serde_json::to_value(value).expect("core's types have a JSON form")) {
         Value::String(text) => text,
@@ -97,7 +97,7 @@ pub(crate) fn short<T: Serialize>(value: &T) -> String {
     }
 }
 
-/// A text with the ids of tasks and instances in it short.
+/// Shortens the task and instance ids in a text.
 pub(crate) fn readable(text: &str) -> String {
     let is_id = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let mut out = String::new();

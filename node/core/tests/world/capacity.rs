@@ -1,4 +1,5 @@
-//! Commands about capacity providers and waiting tasks, for logs of anything: few names, so that they meet.
+//! Generates random commands for capacity providers and waiting tasks. It uses few names, so that commands often refer to the
+//! same resources.
 //!
 //! Providers are named after values of attributes; `one` has the Auto Scaling group `two`.
 
@@ -7,7 +8,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use quorate_core::Command;
 use quorate_core::Millis;
-use quorate_core::command::{NewProvider, NewWaiting, QueueStep, Reservation, Wish};
+use quorate_core::command::{NewProvider, NewWaiting, QueueStep, Reservation, TaskDemand};
 use quorate_core::documents::{Capacity, Document, ProviderSpec, StrategyItem};
 use quorate_core::ids::{ClusterName, ProviderName, TaskId};
 
@@ -71,7 +72,7 @@ pub(crate) fn waits(id: TaskId, provider: ProviderName, memory_mib: u64) -> NewW
     NewWaiting {
         id,
         cluster: ClusterName::default_cluster(),
-        wish: Wish {
+        wish: TaskDemand {
             network: Default::default(),
             definition: "web:1".parse().unwrap(),
             provider,

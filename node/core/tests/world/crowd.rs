@@ -1,4 +1,4 @@
-//! A cluster with some instances and tasks on them: what placement is tried on.
+//! Generates a random cluster with instances and tasks, as input for placement tests.
 
 use std::collections::BTreeMap;
 
@@ -122,7 +122,8 @@ pub(crate) fn started(
     }
 }
 
-/// Some instances with some tasks, as far as they fit; now and then one is cut off or comes back as something else.
+/// Generates a state with some instances and the tasks that fit. Occasionally an instance disconnects, or registers again with
+/// different resources.
 pub(crate) fn crowd() -> impl Strategy<Value = State> {
     let gone = vec(1..=INSTANCES, 0..2);
     let parts = (

@@ -1,10 +1,10 @@
-//! A small world for properties: few names, so that random commands meet; and logs of such commands.
+//! Generates random commands and logs for property tests. It uses few names and ids, so that commands often refer to the same resources.
 
 pub(crate) mod capacity;
+pub(crate) mod checker;
 pub(crate) mod crowd;
-pub(crate) mod judge;
+pub(crate) mod random_rules;
 mod services;
-pub(crate) mod wish;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use quorate_core::state::{
 };
 use quorate_core::{Command, Entry, Item, Millis, State, StateVersion, apply};
 
-/// Requests that nothing else in a log has.
+/// The first of the request ids that are unique within a log.
 const OWN_REQUESTS: u128 = 1_000_000;
 /// Few enough dynamic ports that they run out.
 pub(crate) const DYNAMIC: PortRange = PortRange {
@@ -167,7 +167,7 @@ fn new_instance() -> impl Strategy<Value = NewInstance> {
                 id,
                 returning,
                 cluster,
-                // Mostly its own; now and then one of few that others may have, too.
+                // The token is usually unique, but occasionally shared with other instances.
                 token: if token < 2 {
                     format!("shared {token}")
                 } else {
@@ -344,7 +344,7 @@ fn register_definition() -> Command {
     }
 }
 
-/// A log: what makes the world, then anything. Some requests come twice.
+/// Generates a log: a setup entry followed by random commands. Some request ids repeat.
 pub(crate) fn log() -> impl Strategy<Value = Vec<Entry>> {
     let item = (option::weighted(0.1, 0_u128..6), command());
     let step = prop_oneof![8 => 0_u64..5000, 1 => Just(200_000), 1 => Just(4_000_000)];
@@ -439,7 +439,7 @@ pub(crate) fn after(log: &[Entry]) -> State {
     state
 }
 
-/// The state after an entry in which nothing happens: what remains when a command changes nothing.
+/// The state after an empty entry, which is the expected result of a command that changes nothing.
 pub(crate) fn after_nothing(state: &State, at: Millis) -> State {
     let mut state = state.clone();
     next(
@@ -452,7 +452,7 @@ pub(crate) fn after_nothing(state: &State, at: Millis) -> State {
     state
 }
 
-/// An entry of one command, under a request that nothing else has.
+/// An entry with one command and a request id that no generated log uses.
 pub(crate) fn entry(at: Millis, number: u128, command: Command) -> Entry {
     let request = RequestId::from_u128(OWN_REQUESTS * 3 + number);
     Entry {

@@ -1,4 +1,4 @@
-//! Commands about services, for logs of anything: few names and small counts, so that they meet.
+//! Generates random commands for services. It uses few names and small counts, so that commands often refer to the same resources.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -14,7 +14,7 @@ use quorate_core::documents::{
     Controller, Document, PauseHook, RevisionSpec, Scale, Scheduling, ServiceSpec, Stage,
 };
 use quorate_core::ids::{DeploymentId, ServiceKey, TaskSetKey};
-use quorate_core::state::{Crowd, Membership, Moving, Stability, TaskSetToken, Topic};
+use quorate_core::state::{Membership, Moving, RebalanceNeed, Stability, TaskSetToken, Topic};
 
 use super::capacity::waiting;
 use super::{cluster, definition, new_task, task};
@@ -105,7 +105,7 @@ fn turn() -> impl Strategy<Value = Transition> {
     ]
 }
 
-/// Steps that nobody decided: most are refused, and those that are not must leave the state whole.
+/// Generates arbitrary steps. Most are rejected, and the accepted steps must preserve the state's invariants.
 fn step() -> impl Strategy<Value = ServiceStep> {
     let start =
         (deployment(), new_task()).prop_map(|(deployment, task)| ServiceStart { deployment, task });
@@ -169,7 +169,7 @@ fn step() -> impl Strategy<Value = ServiceStep> {
                 settled_of: vec![(DeploymentId(1), Topic::SteadyState)],
                 look_at: look_at.map(Millis),
                 wants_room: false,
-                crowd: Crowd::Instance,
+                crowd: RebalanceNeed::Instance,
             }
         },
     )

@@ -1,4 +1,4 @@
-//! The labels of [`quorate_resources::extensions`] in a definition.
+//! Parses and validates the labels of [`quorate_resources::extensions`] in a task definition.
 
 use quorate_resources::extensions::{
     CAPABILITY, Extensions, LABEL, OFFLINE_RESTART_LABEL, SEED_LABEL, WRITERS_LABEL,
@@ -76,7 +76,7 @@ impl DefinitionSpec {
                 .any(|it| it.docker_labels.contains_key(LABEL))
     }
 
-    /// Those of the first container, which also hold for the task.
+    /// The extensions of the first container, which also apply to the whole task.
     #[must_use]
     pub fn extensions(&self) -> Extensions {
         self.containers
@@ -85,7 +85,7 @@ impl DefinitionSpec {
             .unwrap_or_default()
     }
 
-    /// Those of its containers, and those that fill its volumes.
+    /// The images of the containers, and the images that seed the volumes.
     pub fn images(&self) -> impl Iterator<Item = &String> {
         self.containers
             .iter()
@@ -94,7 +94,7 @@ impl DefinitionSpec {
     }
 }
 
-/// A part of a volume is mounted by its path on the host, and another container could replace it with a link.
+/// Whether the labels request a sub-path mount. A sub-path is mounted by its host path, which another container could replace with a link.
 pub(super) fn has_sub_paths(labels: &Value) -> bool {
     labels[LABEL]
         .as_str()

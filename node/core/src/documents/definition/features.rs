@@ -25,17 +25,17 @@ const NAMESPACES: &str = "ecs.capability.pid-ipc-namespace-sharing";
 const SECRETS: &str = "quorate.capability.secrets";
 const SECRET_FILES: &str = "quorate.capability.secret-files";
 const REGISTRY_CREDENTIALS: &str = "quorate.capability.registry-credentials";
-/// The attributes that bring an instance tasks with secrets.
+/// The attributes that make an instance eligible for tasks with secrets.
 pub const SECRET_CAPABILITIES: [&str; 3] = [SECRETS, SECRET_FILES, REGISTRY_CREDENTIALS];
 const LOG_DRIVERS: &str = "quorate.capability.log-drivers";
 const TASK_CGROUP: &str = "quorate.capability.task-cgroup";
 /// Every Docker agent has this attribute, including those of the first release.
 const DOCKER: &str = "com.amazonaws.ecs.capability.logging-driver.json-file";
 
-/// Members of a task that agents apply, with the attribute of an agent that can.
+/// Task members that agents apply, each with the capability attribute that it requires.
 const TASK_MEMBERS: &[(&str, &str)] = &[("ipcMode", NAMESPACES), ("pidMode", NAMESPACES)];
 
-/// Members of a container that agents apply, with the attribute of an agent that can.
+/// Container members that agents apply, each with the capability attribute that it requires.
 const CONTAINER_MEMBERS: &[(&str, &str)] = &[
     ("dependsOn", "ecs.capability.container-ordering"),
     ("disableNetworking", DOCKER_OPTIONS),
@@ -85,17 +85,17 @@ pub struct Features {
     pub unsupported: Option<String>,
     /// Names of the mounted sticky volumes.
     pub sticky_volumes: Vec<String>,
-    /// Those of them that every container mounts with `readOnly`.
+    /// The sticky volumes that every container mounts with `readOnly`.
     pub read_only_volumes: Vec<String>,
     /// `volumes`, `pidMode` and `ipcMode` as a JSON object; empty if none is set.
     pub task_json: String,
-    /// In the order of the definition's containers.
+    /// The features of each container, in the definition's order.
     pub containers: Vec<ContainerFeatures>,
     /// Its task role and execution role.
     pub roles: Roles,
     /// See [`privileges::host_access`].
     pub host_access: Vec<&'static str>,
-    /// It has no host access and no Docker volume, which other tasks could share. Only such a task runs on the instances of another cluster.
+    /// Whether the task has no host access and no (shareable) Docker volume. Only such a task may run on another cluster's instances.
     pub is_confined: bool,
     /// Members that a task runs without, each with the attribute of an agent that applies it, if there is one.
     best_effort: BTreeMap<String, Option<&'static str>>,
@@ -386,7 +386,7 @@ impl Features {
     }
 }
 
-/// Whether a value says anything: `null`, `false`, an empty string, and lists and objects of only these do not.
+/// Whether a value is set. `null`, `false`, an empty string, and lists and objects of only these values count as unset.
 #[must_use]
 pub fn is_set(value: &Value) -> bool {
     match value {
@@ -398,7 +398,7 @@ pub fn is_set(value: &Value) -> bool {
     }
 }
 
-/// Those of `members` that are set in `object`.
+/// The names in `members` that are set in `object`.
 pub fn set_members<'a>(
     object: &'a Map<String, Value>,
     members: &'a [&'static str],
@@ -440,7 +440,7 @@ fn mounted_volumes(document: &Map<String, Value>) -> Vec<&Value> {
         .collect()
 }
 
-/// The operator mounts an S3 file system like one of EFS, and names it in the same setting by the id at the end of its ARN.
+/// Converts an S3 Files volume to EFS form. Operators mount and configure both alike, using the id at the end of the ARN.
 fn s3_files_as_efs(s3: &Value) -> Value {
     let text = |member: &str| s3[member].as_str().unwrap_or_default();
     let id = |member: &str| text(member).rsplit('/').next();

@@ -1,10 +1,10 @@
 //! A container's health check as ECS defines it: what to run, how often, and how many failures in a row mean that the container is unhealthy.
 //!
-//! Source of ranges and defaults: ECS, HealthCheck of a container definition. Agents carry it out.
+//! The ranges and defaults come from ECS's `HealthCheck` type. Agents run the checks.
 
 use serde::{Deserialize, Serialize};
 
-/// ECS's ranges, seconds and tries; each with what holds where nothing is said.
+// ECS's minimum, maximum and default for each member, in seconds or attempts.
 const INTERVAL: Range = Range::new("interval", 5, 300, 30);
 const TIMEOUT: Range = Range::new("timeout", 2, 60, 5);
 const RETRIES: Range = Range::new("retries", 1, 10, 3);
@@ -15,17 +15,17 @@ const START_PERIOD: Range = Range::new("startPeriod", 0, 300, 0);
 pub struct HealthCheck {
     /// `CMD` and the words of a command, or `CMD-SHELL` and a line for the container's shell.
     pub command: Vec<String>,
-    /// From the end of one run to the next; also from the container's start to the first.
+    /// The delay between the end of one run and the next run, and between the container's start and the first run.
     pub interval_s: u64,
     /// A run that takes longer has failed.
     pub timeout_s: u64,
-    /// So many failures in a row make a container unhealthy.
+    /// The number of consecutive failures that make a container unhealthy.
     pub retries: u64,
-    /// Failures so soon after the start do not count, until the first success; 0 = they all count.
+    /// Failures within this time after the start are ignored, until the first success. With 0, all failures count.
     pub start_period_s: u64,
 }
 
-/// The member of a container definition.
+/// The `healthCheck` member of a container definition, before validation.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct RawHealthCheck {
@@ -43,7 +43,7 @@ impl RawHealthCheck {
         self.command == ["NONE"]
     }
 
-    /// The check, or why ECS would refuse it. ECS registers a bare command, which runs as `CMD`.
+    /// Validates the check as ECS does. ECS accepts a bare command, which runs as `CMD`.
     pub(super) fn into_check(mut self) -> Result<HealthCheck, String> {
         let is_known = matches!(
             self.command.first().map(String::as_str),

@@ -1,4 +1,4 @@
-//! A task definition, parsed: what placement and agents act on. The document itself is kept beside it, verbatim.
+//! Parses and validates a task definition into the fields that placement and agents use. The original document is also stored, verbatim.
 //!
 //! Source of the rules: ECS operation RegisterTaskDefinition; refusals carry the text of its `ClientException`.
 
@@ -25,7 +25,7 @@ pub use runnable::{PORTS_MAX, check_s3_arn};
 pub const CONTAINERS_MAX: usize = 10;
 /// ECS's quota for the size of a definition.
 pub const DOCUMENT_MAX_BYTES: usize = 64 * 1024;
-/// What an agent waits between SIGTERM and SIGKILL unless the container says otherwise.
+/// How long an agent waits between SIGTERM and SIGKILL, unless the container sets `stopTimeout`.
 pub const STOP_TIMEOUT_DEFAULT_S: u64 = 30;
 
 /// How containers of a task see the network.
@@ -35,9 +35,9 @@ pub enum NetworkMode {
     /// Docker's bridge; ports are mapped.
     #[default]
     Bridge,
-    /// The host's own; container ports are host ports.
+    /// The host's network. Container ports are host ports.
     Host,
-    /// None at all.
+    /// No network.
     None,
     /// A network that only the task's containers share; ports are mapped. Needs an instance with `ecs.capability.task-eni`.
     Awsvpc,
@@ -81,9 +81,9 @@ impl Protocol {
 /// A port that a container asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortSpec {
-    /// Inside the container.
+    /// The port inside the container.
     pub container_port: u16,
-    /// On the host; 0 asks for any.
+    /// The port on the host, or 0 for a dynamic port.
     pub host_port: u16,
     /// TCP or UDP.
     pub protocol: Protocol,
@@ -94,13 +94,13 @@ pub struct PortSpec {
 /// One container of a definition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
-    /// Unique in the definition.
+    /// The name, which is unique within the definition.
     pub name: String,
     /// Image reference.
     pub image: String,
-    /// Empty: the image's own.
+    /// The entry point. If empty, the image's default applies.
     pub entry_point: Vec<String>,
-    /// Empty: the image's own.
+    /// The command. If empty, the image's default applies.
     pub command: Vec<String>,
     /// Variables given to the process.
     pub environment: BTreeMap<String, String>,
@@ -115,13 +115,13 @@ pub struct ContainerSpec {
     /// GPUs asked for (`resourceRequirements`).
     #[serde(default)]
     pub gpus: u64,
-    /// Whether its end is the end of the task.
+    /// Whether the task stops when this container stops.
     pub essential: bool,
     /// Seconds from SIGTERM to SIGKILL; 0 = the agent's default.
     pub stop_timeout_s: u64,
-    /// Empty: the image's own.
+    /// The working directory. If empty, the image's default applies.
     pub working_directory: String,
-    /// Empty: the image's own.
+    /// The user. If empty, the image's default applies.
     pub user: String,
     /// Labels given to Docker.
     pub docker_labels: BTreeMap<String, String>,
@@ -129,9 +129,9 @@ pub struct ContainerSpec {
     pub privileged: bool,
     /// Root file system read-only.
     pub readonly_root: bool,
-    /// Empty: the engine's choice.
+    /// The host name. If empty, the container engine chooses it.
     pub hostname: String,
-    /// What tells whether it is well. The image's own check counts for nothing, as in ECS.
+    /// The health check. As in ECS, a check defined in the image is not used by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
 }
@@ -145,7 +145,7 @@ pub struct DefinitionSpec {
     pub cpu_units: u64,
     /// Task-level memory; 0 = not set.
     pub memory_mib: u64,
-    /// At least one, at least one of them essential.
+    /// The containers. At least one is essential.
     pub containers: Vec<ContainerSpec>,
     /// Attributes an instance must have (by name, in order).
     pub requires_attributes: Vec<String>,
@@ -157,7 +157,7 @@ pub struct DefinitionSpec {
     /// Names of the mounted sticky volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sticky_volumes: Vec<String>,
-    /// Those of them that other tasks may write at the same time.
+    /// The sticky volumes that other tasks may write at the same time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub multi_writer_volumes: Vec<String>,
     /// The images that fill its new volumes.
@@ -263,7 +263,7 @@ impl DefinitionSpec {
 }
 
 impl ContainerSpec {
-    /// The soft limit where there is one, else the hard one (ECS: that is what counts for placement).
+    /// The memory that placement reserves. As in ECS, this is the soft limit if set, and otherwise the hard limit.
     #[must_use]
     pub fn memory_reserved(&self) -> u64 {
         if self.memory_reservation_mib > 0 {

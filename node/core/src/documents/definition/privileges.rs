@@ -1,4 +1,4 @@
-//! What a task definition asks for that IAM decides: its roles, and access to its host.
+//! Extracts the parts of a task definition that IAM must authorize: its roles, and its access to the host.
 
 use serde_json::{Map, Value};
 
@@ -48,7 +48,7 @@ impl Roles {
         }
     }
 
-    /// Those that are set.
+    /// The roles that are set.
     pub fn all(&self) -> impl Iterator<Item = &str> {
         self.task.iter().chain(&self.execution).map(String::as_str)
     }
@@ -73,7 +73,7 @@ pub(super) fn is_confined(document: &Map<String, Value>) -> bool {
         .and_then(Value::as_array)
         .into_iter()
         .flatten();
-    // Services that were stored with the other kinds keep their place. The API authorizes new launches for them.
+    // These kinds are ignored so that existing services that use them keep their placement. The API authorizes new launches for them.
     let is_of_later_release =
         |kind: &&str| ["log-options", "unknown-member", "volume-driver"].contains(kind);
     host_access(document).iter().all(is_of_later_release)
@@ -165,7 +165,8 @@ fn is_unsafe_log(log: &Value) -> bool {
         && names.any(|name| !SAFE.contains(&name))
 }
 
-/// The members that are known to stay within the task, or that [`host_access`] looks at, by where they are.
+/// The members that are known to stay within the task, or that [`host_access`] inspects. Each entry has a list's name, a JSON
+/// pointer into its items, and the members allowed there.
 #[rustfmt::skip]
 const KNOWN_MEMBERS: [(&str, &str, &[&str]); 5] = [
     ("", "", &[
@@ -188,7 +189,7 @@ const KNOWN_MEMBERS: [(&str, &str, &[&str]); 5] = [
     ("volumes", "/dockerVolumeConfiguration", &["autoprovision", "driver", "driverOpts", "labels", "scope"]),
 ];
 
-/// A member that a newer model brings counts as host access until it is listed.
+/// Whether the document has an unlisted member. A member from a newer API model counts as host access until it is listed.
 fn has_unknown_member(document: &Map<String, Value>) -> bool {
     KNOWN_MEMBERS.iter().any(|(list, pointer, known)| {
         let items = document

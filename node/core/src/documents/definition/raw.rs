@@ -1,4 +1,4 @@
-//! From the JSON of RegisterTaskDefinition to a [`DefinitionSpec`]: the members that Quorate acts on, in ECS's own names and units.
+//! Converts the JSON of RegisterTaskDefinition, which uses ECS's names and units, into a [`DefinitionSpec`].
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::placement::{CONSTRAINTS_MAX, Constraint};
 use super::health::RawHealthCheck;
 use super::{ContainerSpec, DefinitionError, DefinitionSpec, NetworkMode, PortSpec, Protocol};
 
-/// What an agent that carries out health checks says of its instance. Elsewhere a checked task would never be well.
+/// The attribute of an agent that runs health checks. On any other instance, a task with a health check would never become healthy.
 const HEALTH_CHECK: &str = "ecs.capability.container-health-check";
 
 /// The members of the request that Quorate acts on. Others are kept in the document.
@@ -40,7 +40,7 @@ struct RawPlatform {
     cpu_architecture: String,
 }
 
-/// A resource of which whole pieces are asked for; only GPUs are known here.
+/// An item of `resourceRequirements`. Only GPUs are supported.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct RawRequirement {
@@ -227,7 +227,7 @@ impl RawPort {
     }
 }
 
-/// Expressions of constraints; a definition takes `memberOf` only, and each has to parse.
+/// Returns the constraints' expressions. A definition allows only `memberOf`, and each expression must parse.
 fn member_of(constraints: Vec<RawConstraint>) -> Result<Vec<String>, DefinitionError> {
     if constraints.len() > CONSTRAINTS_MAX {
         let text =
@@ -236,7 +236,7 @@ fn member_of(constraints: Vec<RawConstraint>) -> Result<Vec<String>, DefinitionE
     }
     let checked = constraints.into_iter().map(|one| {
         if one.r#type != "memberOf" {
-            let text = "Placement constraints of a task definition are of type memberOf.";
+            let text = "Placement constraints of a task definition must be of type memberOf.";
             return Err(DefinitionError::Task(text.into()));
         }
         Constraint::parse(&one.r#type, &one.expression)
@@ -246,7 +246,7 @@ fn member_of(constraints: Vec<RawConstraint>) -> Result<Vec<String>, DefinitionE
     checked.collect()
 }
 
-/// How many GPUs are asked for; once a container, as ECS has it.
+/// The number of GPUs requested. As in ECS, a container may have only one GPU requirement.
 fn gpus(container: &str, requirements: &[RawRequirement]) -> Result<u64, DefinitionError> {
     let mut asked = requirements.iter().filter(|one| one.r#type == "GPU");
     let (Some(first), second) = (asked.next(), asked.next()) else {
@@ -257,7 +257,7 @@ fn gpus(container: &str, requirements: &[RawRequirement]) -> Result<u64, Definit
         .filter(|_| second.is_none())
         .ok_or_else(|| DefinitionError::Setting {
             container: container.to_owned(),
-            why: "'resourceRequirements' can ask once for a positive number of GPUs.".into(),
+            why: "'resourceRequirements' can have only one GPU entry, and its value must be a positive integer.".into(),
         })
 }
 
@@ -285,7 +285,7 @@ pub fn memory_mib(text: &str) -> Result<u64, DefinitionError> {
     }
 }
 
-/// Thousandths of a whole that has 1024 parts, as such parts.
+/// Converts thousandths of a vCPU or GB to CPU units or MiB.
 fn of_1024(thousandths: u64) -> Option<u64> {
     thousandths.checked_mul(1024).map(|n| n / 1000)
 }
@@ -298,7 +298,8 @@ fn strip_unit<'a>(text: &'a str, unit: &str) -> Option<&'a str> {
         .then(|| text[..start].trim())
 }
 
-/// A decimal number of at most three places, times 1000; no floating point, so that all replicas and people agree.
+/// Parses a decimal with at most three places, and multiplies it by 1000. It avoids floating point, so that the result is exact
+/// and equal on all replicas.
 fn thousandths(text: &str) -> Option<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());

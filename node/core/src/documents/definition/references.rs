@@ -53,7 +53,7 @@ struct Volume {
     name: String,
 }
 
-/// Refuses a definition in which something is named that is not there, or in which containers wait for each other for ever.
+/// Rejects a definition that refers to an unknown container or volume, or whose dependencies form a cycle.
 pub(super) fn check(
     document: &Map<String, Value>,
     spec: &DefinitionSpec,
@@ -69,7 +69,7 @@ pub(super) fn check(
     check_order(&definition.container_definitions)
 }
 
-/// The volumes by name, each once.
+/// Returns the volume names, which must be valid and unique.
 fn volumes(volumes: &[Volume]) -> Result<BTreeSet<&str>, DefinitionError> {
     let mut names = BTreeSet::new();
     for Volume { name } in volumes {
@@ -123,7 +123,7 @@ impl Container {
         Ok(())
     }
 
-    /// `NAME` or `NAME:ALIAS`, of a container on the same bridge.
+    /// Checks that each link (`NAME` or `NAME:ALIAS`) names another container, and that the network mode is `bridge`.
     fn check_links(&self, spec: &DefinitionSpec) -> Result<(), DefinitionError> {
         if !self.links.is_empty() && spec.network_mode != NetworkMode::Bridge {
             return Err(self.refusal(format!(
@@ -231,7 +231,7 @@ mod tests {
 
     use super::*;
 
-    /// Containers `a` (essential), `b` and `c`, with `more` in `a`, in a definition with `of_task`.
+    /// The error, if any, for a definition with containers `a` (essential), `b` and `c`. `more` is added to `a`, and `of_task` to the task.
     fn refused(more: Value, of_task: Value) -> Option<String> {
         let mut first = json!({"name": "a", "image": "i", "memory": 8});
         let health_check = json!({"command": ["CMD", "true"]});

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::features::{Features, STICKY_LABEL, is_set, items, parse_port_range, texts};
 use super::{DefinitionError, DefinitionSpec, NetworkMode};
 
-/// Host ports of one task, ranges included. Ten tasks with this many fit into one log entry.
+/// The most host ports per task, including ranges. Ten tasks with this many ports fit into one log entry.
 pub const PORTS_MAX: usize = 512;
 
 pub(super) fn check(

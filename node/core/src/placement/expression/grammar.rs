@@ -17,16 +17,16 @@ use winnow::token::{one_of, take_while};
 use super::value::{self, Pattern, Value, Version};
 use super::{Comparison, EXPRESSION_MAX_CHARS, Node, Subject, Test};
 
-/// Parentheses in one expression: the parser calls itself for each.
+/// The most parentheses in one expression. This bounds the parser's recursion.
 const PARENTHESES_MAX: usize = 64;
-/// Values in one list.
+/// The most values in one list.
 const VALUES_MAX: usize = 200;
 
-/// A text that is no expression.
+/// A syntax error in an expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Invalid expression at character {position}: {what}.")]
 pub struct ExpressionError {
-    /// Counted from 1.
+    /// The position of the offending character, counted from 1.
     pub position: usize,
     /// The problem.
     pub what: String,
@@ -34,11 +34,11 @@ pub struct ExpressionError {
 
 /// The problem. Its position is the start of the unread input.
 #[derive(Clone, Debug)]
-struct Wrong(String);
+struct SyntaxError(String);
 
-type Parsed<T> = Result<T, ErrMode<Wrong>>;
+type Parsed<T> = Result<T, ErrMode<SyntaxError>>;
 
-impl<'a> ParserError<&'a str> for Wrong {
+impl<'a> ParserError<&'a str> for SyntaxError {
     type Inner = Self;
 
     fn from_input(_: &&'a str) -> Self {
@@ -50,8 +50,8 @@ impl<'a> ParserError<&'a str> for Wrong {
     }
 }
 
-fn wrong<T>(what: impl Into<String>) -> Parsed<T> {
-    Err(ErrMode::Cut(Wrong(what.into())))
+fn syntax_error<T>(what: impl Into<String>) -> Parsed<T> {
+    Err(ErrMode::Cut(SyntaxError(what.into())))
 }
 
 pub(super) fn parse(text: &str) -> Result<Node, ExpressionError> {
@@ -76,7 +76,7 @@ pub(super) fn parse(text: &str) -> Result<Node, ExpressionError> {
             "\"and\", \"or\" or the end was expected".into(),
         )),
         Err(error) => {
-            let Wrong(what) = error.into_inner().expect("the whole input is at hand");
+            let SyntaxError(what) = error.into_inner().expect("the whole input is at hand");
             Err(at(place(rest), what))
         }
     }
@@ -123,7 +123,7 @@ fn unary(input: &mut &str) -> Parsed<Node> {
     let node = if opt(token("(")).parse_next(input)?.is_some() {
         let node = any_of(input)?;
         if opt(token(")")).parse_next(input)?.is_none() {
-            return wrong("\")\" was expected");
+            return syntax_error("\")\" was expected");
         }
         node
     } else {
@@ -142,7 +142,7 @@ fn term(input: &mut &str) -> Parsed<Node> {
     let operator = operator(input)?;
     if !subject.takes(operator) {
         *input = start;
-        return wrong(format!("{} does not take this operator", subject.name()));
+        return syntax_error(format!("{} does not take this operator", subject.name()));
     }
     let test = match operator {
         Operator::Exists => Test::Exists,
@@ -173,7 +173,7 @@ fn subject(input: &mut &str) -> Parsed<Subject> {
     let found = opt(token(alt((plain, attribute)))).parse_next(input)?;
     found.map_or_else(
         || {
-            wrong(
+            syntax_error(
                 "a subject was expected: agentConnected, agentVersion, ec2InstanceId, registeredAt, runningTasksCount, \
                  task:group or attribute:NAME",
             )
@@ -223,7 +223,7 @@ fn operator(input: &mut &str) -> Parsed<Operator> {
     ));
     let found = opt(token(alt((comparisons, words, signs)))).parse_next(input)?;
     found.map_or_else(
-        || wrong("an operator was expected, such as ==, in, =~ or exists"),
+        || syntax_error("an operator was expected, such as ==, in, =~ or exists"),
         Ok,
     )
 }
@@ -262,7 +262,7 @@ impl Subject {
         }
     }
 
-    /// The text as a value of the subject's kind, or what it should have been.
+    /// Parses the text as the subject's value type. The error describes what was expected.
     fn value(&self, text: String) -> Result<Value, &'static str> {
         match self {
             Self::AgentConnected if text != "true" && text != "false" => Err("true or false"),
@@ -284,23 +284,23 @@ fn one_value(input: &mut &str, subject: &Subject) -> Parsed<Value> {
     let start = *input;
     subject.value(text(input)?).or_else(|wanted| {
         *input = start;
-        wrong(format!("{wanted} was expected"))
+        syntax_error(format!("{wanted} was expected"))
     })
 }
 
 fn values(input: &mut &str, subject: &Subject) -> Parsed<Vec<Value>> {
     if opt(token("[")).parse_next(input)?.is_none() {
-        return wrong("a list was expected, such as [a, b]");
+        return syntax_error("a list was expected, such as [a, b]");
     }
     let mut values = vec![one_value(input, subject)?];
     while opt(token(",")).parse_next(input)?.is_some() {
         if values.len() == VALUES_MAX {
-            return wrong(format!("a list can have at most {VALUES_MAX} values"));
+            return syntax_error(format!("a list can have at most {VALUES_MAX} values"));
         }
         values.push(one_value(input, subject)?);
     }
     if opt(token("]")).parse_next(input)?.is_none() {
-        return wrong("\",\" or \"]\" was expected");
+        return syntax_error("\",\" or \"]\" was expected");
     }
     Ok(values)
 }
@@ -310,16 +310,19 @@ fn pattern(input: &mut &str) -> Parsed<Pattern> {
     let text = text(input)?;
     Pattern::parse(&text).or_else(|error| {
         *input = start;
-        wrong(format!("the pattern does not compile: {error}"))
+        syntax_error(format!("the pattern does not compile: {error}"))
     })
 }
 
-/// A literal, or a text in quotes, in which a backslash stands before a quote or a backslash.
+/// Parses a literal or a quoted string. In a quoted string, a backslash escapes a quote or a backslash.
 fn text(input: &mut &str) -> Parsed<String> {
     let mark: Option<char> = opt(one_of(['"', '\''])).parse_next(input)?;
     let Some(mark) = mark else {
         let found: Option<&str> = opt(token(take_while(1.., is_literal))).parse_next(input)?;
-        return found.map_or_else(|| wrong("a value was expected"), |text| Ok(text.to_owned()));
+        return found.map_or_else(
+            || syntax_error("a value was expected"),
+            |text| Ok(text.to_owned()),
+        );
     };
     let (mut text, mut is_escaped) = (String::new(), false);
     for (place, c) in input.char_indices() {
@@ -337,7 +340,7 @@ fn text(input: &mut &str) -> Parsed<String> {
         is_escaped = false;
         text.push(c);
     }
-    wrong(format!("the closing {mark} is missing"))
+    syntax_error(format!("the closing {mark} is missing"))
 }
 
 fn is_literal(c: char) -> bool {
@@ -345,14 +348,14 @@ fn is_literal(c: char) -> bool {
 }
 
 /// A whole word: `in` does not match the start of `instance`.
-fn word<'a>(text: &'static str) -> impl ModalParser<&'a str, &'a str, Wrong> {
+fn word<'a>(text: &'static str) -> impl ModalParser<&'a str, &'a str, SyntaxError> {
     let more = one_of(|c: char| c.is_ascii_alphanumeric() || "_-.:/".contains(c));
     terminated(text, not(more))
 }
 
-/// With the space behind it.
+/// Runs `parser`, then skips trailing whitespace.
 fn token<'a, T>(
-    parser: impl ModalParser<&'a str, T, Wrong>,
-) -> impl ModalParser<&'a str, T, Wrong> {
+    parser: impl ModalParser<&'a str, T, SyntaxError>,
+) -> impl ModalParser<&'a str, T, SyntaxError> {
     terminated(parser, multispace0)
 }

@@ -1,9 +1,13 @@
 //! ECS's cluster query language, used by `memberOf` constraints and the filter of ListContainerInstances. `grammar` parses it once; it is evaluated
 //! here.
 //!
-//! Where ECS's guide is silent: `and` binds closer than `or`; a pattern has to match the whole value; an instance without the
-//! attribute satisfies `!exists` and nothing else, so that `!=` does not match it. `task:group` looks at all tasks that are not
-//! STOPPED: `==`, `in` and `=~` ask whether one of them is of such a group, their negations whether none is.
+//! Where ECS's guide does not specify the behaviour, these rules apply:
+//!
+//! - `and` has higher precedence than `or`.
+//! - A pattern must match the whole value.
+//! - An instance without an attribute satisfies only `!exists`, so `!=` does not match it.
+//! - `task:group` considers all tasks that are not STOPPED. `==`, `in` and `=~` hold if any task's group matches. Their negations
+//!   hold if no task's group matches.
 
 mod grammar;
 mod value;
@@ -16,10 +20,10 @@ use crate::state::{Instance, State, TaskStatus};
 pub use grammar::ExpressionError;
 use value::{Pattern, Value, Version};
 
-/// ECS: characters of an expression.
+/// ECS's limit on the length of an expression.
 pub const EXPRESSION_MAX_CHARS: usize = 2000;
 
-/// An expression that parses. Cheap to clone.
+/// A parsed expression. Cloning is cheap.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Expression(Arc<Parsed>);
 
@@ -70,19 +74,19 @@ enum Comparison {
     LessOrEqual,
 }
 
-/// What an expression is asked of.
+/// The context in which an expression is evaluated.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
-    /// Where the instance's tasks are.
+    /// The state, in which the instance's tasks are looked up.
     pub state: &'a State,
     /// The instance.
     pub instance: &'a Instance,
-    /// The group of tasks that a plan has put there and that are not in the state.
+    /// The group of any tasks that the current plan has placed on the instance, which the state does not contain yet.
     pub planned: Option<&'a str>,
 }
 
 impl Expression {
-    /// Reads an expression; what is wrong is said with its place.
+    /// Parses an expression. An error includes the position of the problem.
     pub fn parse(text: &str) -> Result<Self, ExpressionError> {
         let root = grammar::parse(text)?;
         Ok(Self(Arc::new(Parsed {
@@ -91,7 +95,7 @@ impl Expression {
         })))
     }
 
-    /// Whether it holds of an instance.
+    /// Whether the instance satisfies the expression.
     #[must_use]
     pub fn holds(&self, facts: &Facts<'_>) -> bool {
         self.0.root.holds(facts)
@@ -182,7 +186,7 @@ impl Test {
         }
     }
 
-    /// `text` is what patterns look at.
+    /// Evaluates the test on a typed value. Patterns are matched against `text`.
     fn of_value(&self, value: Option<&Value>, text: &str) -> bool {
         let Some(value) = value else {
             return matches!(self, Self::NotExists);

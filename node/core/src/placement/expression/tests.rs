@@ -1,4 +1,4 @@
-//! The language's errors, and that no text is too strange for the parser. What expressions mean is shown by golden scripts and properties.
+//! Tests error positions, and that no input crashes the parser. Golden scripts and property tests cover evaluation.
 #![allow(clippy::unwrap_used)]
 
 use proptest::prelude::*;
@@ -58,7 +58,7 @@ fn a_pattern_stays_in_its_own_bounds() {
     }
 }
 
-/// Texts of pieces that the language knows, in any order, with strange ones among them.
+/// Generates random sequences of the language's tokens, mixed with arbitrary characters.
 fn texts() -> impl Strategy<Value = String> {
     let pieces = [
         "attribute:",

@@ -7,10 +7,10 @@ use crate::time::Millis;
 /// The size limit of a compiled pattern: enough for a list of instance types as long as an expression may be, and small enough that matching stays
 /// fast.
 const PATTERN_MAX_BYTES: usize = 64 << 10;
-/// Groups within groups of a pattern.
+/// The maximum nesting depth of a pattern.
 const PATTERN_DEPTH_MAX: u32 = 32;
 
-/// A value of the kind that its subject has; only values of one kind are compared.
+/// A typed value. The subject determines the type, so only values of the same type are compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Text(String),
@@ -20,7 +20,7 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// The text of a value of a subject that has texts.
+    /// Returns the string of a `Text` value. Panics for other types.
     pub(super) fn text(&self) -> &str {
         match self {
             Self::Text(text) => text,
@@ -56,7 +56,7 @@ pub(super) struct Pattern {
 
 impl Pattern {
     pub(super) fn parse(text: &str) -> Result<Self, regex_lite::Error> {
-        // By itself first: it must not end the group that it is put in.
+        // Compile the pattern alone first, so that it cannot close the group that wraps it below.
         compile(text)?;
         let compiled = compile(&format!("^(?:{text})$"))?;
         Ok(Self {

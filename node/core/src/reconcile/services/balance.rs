@@ -1,10 +1,12 @@
 //! Rebalancing: once a REPLICA service is steady, its tasks are moved, one after the other, to where placement would put them now.
 //!
-//! It evaluates placement's question: if this task were removed from its group, where would a new one go? Only the spread counts, level by level as
-//! the service's strategies order it: a move is made if the first level that changes has at least two tasks fewer. So each move lowers the sum of
-//! squares of that level's counts and leaves the earlier levels unchanged: no sequence of moves returns to its start, and every sequence ends.
+//! For each candidate task, it asks placement where a new task would go if the candidate were removed from its group. Only the
+//! spread counts, level by level (for example zone, then instance) in the order of the service's strategies. A task moves if, at
+//! the first level that changes, the destination has at least two tasks fewer. Each move thus lowers the sum of squares of that
+//! level's counts and leaves earlier levels unchanged, so rebalancing cannot cycle and always terminates.
 //!
-//! A move starts a task, and stops the other when that one is healthy. One is under way at a time, and is remembered in the state.
+//! A move starts a new task, and stops the old task once the new task is healthy. A service has at most one move in progress,
+//! which the state records.
 
 use super::plan::Plan;
 use super::spread::Spread;
@@ -12,11 +14,11 @@ use super::view::{Member, ServiceView};
 use super::{launch, messages, throttle};
 use crate::command::Transition;
 use crate::mint::IdGenerator;
-use crate::state::{Crowd, Deployment, Instance, MOVES_WINDOW_MS, Moving, Topic};
+use crate::state::{Deployment, Instance, MOVES_WINDOW_MS, Moving, RebalanceNeed, Topic};
 use crate::time::Millis;
 
-/// Goes on with the move under way. How many of `surplus` are left to be stopped by others.
-pub(super) fn go_on(
+/// Advances the move in progress. Returns how many of the `surplus` tasks the caller must still stop.
+pub(super) fn advance_move(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
     surplus: u64,
@@ -26,7 +28,7 @@ pub(super) fn go_on(
         return surplus;
     };
     let staying = |id| service_view.staying().find(move |one| one.task.id == id);
-    // Otherwise it failed, or it is needed in place of another, or more than one have to go.
+    // The move ends if the new task failed, is needed to replace another task, or is not the only surplus task.
     let Some(to) = staying(moving.to).filter(|_| surplus == 1) else {
         plan.turns.push(Transition::EndMove);
         return surplus;
@@ -41,7 +43,7 @@ pub(super) fn go_on(
         return 0;
     }
     plan.turns.push(Transition::EndMove);
-    // What may not be stopped any more stays, and the other goes again.
+    // If the old task can no longer be stopped, stop the new task instead.
     let Some(leaving) = from.or(Some(to).filter(|to| !to.is_protected)) else {
         return surplus;
     };
@@ -52,21 +54,21 @@ pub(super) fn go_on(
 
 /// What can be done for the spread of a steady service.
 enum Next {
-    /// Move this one.
+    /// Begin this move.
     Move(Moving),
-    /// There is a move to be made, but not before this.
+    /// A move would help, but may not begin before this time.
     Wait(Millis),
-    /// Nothing; what would help.
-    Rest(Crowd),
+    /// No move helps. The value says what kind of new instance would help.
+    Rest(RebalanceNeed),
 }
 
-/// Begins a move where all is well, one is worth it and the budget allows it.
+/// Begins a move if the service is steady, a move would improve its spread, and the budget allows it.
 pub(super) fn begin(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     if !plan.is_steady {
         return;
     }
     if service_view.service.balance.moving.is_some() {
-        // It ends with this step; the next begins with another.
+        // The current move ends in this step. The next move needs a step of its own.
         plan.has_more = true;
         return;
     }
@@ -92,7 +94,7 @@ pub(super) fn begin(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
         }
         Next::Rest(crowd) => {
             plan.crowd = crowd;
-            if crowd != Crowd::None {
+            if crowd != RebalanceNeed::None {
                 plan.look_at(protected_until(service_view));
             }
             if is_going_on {
@@ -111,7 +113,7 @@ pub(super) fn begin(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
 
 fn next(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) -> Next {
     let Some(deployment) = service_view.starter().filter(|_| is_wanted(service_view)) else {
-        return Next::Rest(Crowd::None);
+        return Next::Rest(RebalanceNeed::None);
     };
     let spread = Spread::of(service_view);
     let better = |from: &Member<'_>, to: &Instance| spread.is_better(service_view, from, to);
@@ -127,11 +129,11 @@ fn next(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator)
     let from = member.task.id;
     match launch::start_at(service_view, plan, deployment, (member, &placed), mint) {
         Some(to) => Next::Move(Moving { from, to }),
-        None => Next::Rest(Crowd::None),
+        None => Next::Rest(RebalanceNeed::None),
     }
 }
 
-/// When the first protection ends: one more task may be moved then.
+/// When the earliest task protection expires, which makes another task movable.
 fn protected_until(service_view: &ServiceView<'_>) -> Option<Millis> {
     let protected = service_view.members.iter().filter(|one| one.is_protected);
     protected.filter_map(|one| one.task.protected_until).min()
@@ -143,8 +145,8 @@ fn is_wanted(service_view: &ServiceView<'_>) -> bool {
     spec.rebalances && spec.can_rebalance() && has_room && service_view.policy.moves_per_minute > 0
 }
 
-/// When the next move may begin: as soon as fewer than the budget began within a minute, and never at once after tasks failed.
-/// Nothing is short of a task that is moved: here each failure counts as a round.
+/// When the next move may begin, given the budget of moves per minute and the backoff after failures. A move is not urgent
+/// because no task is missing, so each failure counts as a full backoff round.
 fn may_begin_at(service_view: &ServiceView<'_>, deployment: &Deployment) -> Option<Millis> {
     let budget = usize::try_from(service_view.policy.moves_per_minute).unwrap_or(usize::MAX);
     let in_the_way = service_view.state.moves().nth(budget.saturating_sub(1));

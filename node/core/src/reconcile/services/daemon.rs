@@ -1,4 +1,4 @@
-//! A DAEMON service: one task on each ACTIVE instance that it is meant for; the last to leave an instance that is drained.
+//! Schedules DAEMON services, which run one task on each eligible ACTIVE instance. On a draining instance, daemon tasks stop last.
 
 use std::collections::BTreeSet;
 
@@ -12,27 +12,27 @@ use crate::mint::IdGenerator;
 use crate::placement::RuleError;
 use crate::state::{Deployment, InstanceStatus, Task};
 
-/// How often a daemon looks whether it is the last on an instance that is drained.
+/// How often a daemon checks whether the replica tasks have left a draining instance.
 const LAST_AGAIN_MS: u64 = 5_000;
 
-pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
+pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let Some(primary) = service_view.lead else {
         return;
     };
-    let meant = match meant(service_view, primary) {
-        Ok(meant) => meant,
-        // Where it is meant to be is not known: it stays where it is.
+    let eligible = match eligible(service_view, primary) {
+        Ok(eligible) => eligible,
+        // Without readable rules the eligible instances are unknown, so the tasks stay where they are.
         Err(why) => return launch::unreadable(service_view, plan, &why),
     };
     let served: BTreeSet<InstanceId> = service_view
         .staying()
         .map(|one| one.task.instance)
         .collect();
-    let missing = meant.difference(&served).count() as u64;
-    let started = start(service_view, plan, &meant, &served, mint);
+    let missing = eligible.difference(&served).count() as u64;
+    let started = start(service_view, plan, &eligible, &served, mint);
     let short = if plan.has_more { 0 } else { missing - started };
     let mut healthy = service_view.healthy_count();
-    leave(service_view, plan, &meant, &mut healthy);
+    leave(service_view, plan, &eligible, &mut healthy);
     replica::replace(
         service_view,
         plan,
@@ -41,10 +41,10 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
         // No other instance can replace a lost task of a daemon.
         |task| {
             goes_last(service_view)(task)
-                || task.lost_at.is_some() && meant.contains(&task.instance)
+                || task.lost_at.is_some() && eligible.contains(&task.instance)
         },
     );
-    plan.look_at(service_view.next_turn());
+    plan.look_at(service_view.next_health_change());
     if service_view
         .members
         .iter()
@@ -56,41 +56,42 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
     }
 }
 
-/// The bounds follow the number of instances: where it has changed, nothing else is decided with the old one.
+/// Sets the desired count to the number of eligible instances. The minimum and maximum depend on that count, so a step that
+/// changes it decides nothing else.
 pub(super) fn count(service_view: &ServiceView<'_>, plan: &mut Plan) {
     let Some(primary) = service_view.lead else {
         return;
     };
-    let Ok(meant) = meant(service_view, primary) else {
+    let Ok(eligible) = eligible(service_view, primary) else {
         return;
     };
-    let wanted = meant.len() as u64;
+    let wanted = eligible.len() as u64;
     if wanted != service_view.service.spec.desired_count {
         plan.turns.push(Transition::Want(wanted));
-        plan.is_turning_back = true;
+        plan.needs_replanning = true;
     }
 }
 
 /// Instances that take tasks, have what the definition requires and satisfy the constraints.
-fn meant(
+fn eligible(
     service_view: &ServiceView<'_>,
     deployment: &Deployment,
 ) -> Result<BTreeSet<InstanceId>, RuleError> {
-    let is_meant_for = launch::is_meant_for(service_view, deployment)?;
+    let is_eligible = launch::is_eligible(service_view, deployment)?;
     let live = service_view
         .state
         .instances_in(&service_view.service.key.cluster);
-    let meant = live
+    let eligible = live
         .filter(|instance| instance.status == InstanceStatus::Active)
-        .filter(|instance| is_meant_for(instance));
-    Ok(meant.map(|instance| instance.id).collect())
+        .filter(|instance| is_eligible(instance));
+    Ok(eligible.map(|instance| instance.id).collect())
 }
 
-/// Starts where no task is; beside one that is to be replaced only as far as the maximum allows.
+/// Starts tasks on eligible instances that lack a current task. A replacement starts next to an old task only if the maximum allows it.
 fn start(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
-    meant: &BTreeSet<InstanceId>,
+    eligible: &BTreeSet<InstanceId>,
     served: &BTreeSet<InstanceId>,
     mint: &mut IdGenerator,
 ) -> u64 {
@@ -100,9 +101,9 @@ fn start(
     let max = service_view.service.spec.running_max();
     let room = max.saturating_sub(service_view.members.len() as u64);
     let ending = service_view.members.iter();
-    let ending = ending.filter(|one| one.standing == TaskRole::Ending || one.is_lost());
+    let ending = ending.filter(|one| one.role == TaskRole::Ending || one.is_lost());
     let ending: BTreeSet<InstanceId> = ending.map(|one| one.task.instance).collect();
-    let mut bare: Vec<InstanceId> = meant.difference(served).copied().collect();
+    let mut bare: Vec<InstanceId> = eligible.difference(served).copied().collect();
     bare.retain(|id| !ending.contains(id));
     if bare.is_empty() || room == 0 || replica::is_throttled(service_view, plan, deployment) {
         return 0;
@@ -117,26 +118,26 @@ fn start(
     let most = room
         .min(plan.room())
         .min(launch::step_max(service_view, deployment));
-    // An instance that has no room takes nothing of what the maximum leaves to others.
+    // An instance without capacity does not use up the allowance under the maximum.
     let placed = launch::place_each(service_view, plan, deployment, (&bare, most), mint);
     plan.has_more |= placed == most && placed < room.min(bare.len());
     placed as u64
 }
 
-/// Stops tasks where the daemon is not meant to be, and all but the eldest where there are several.
+/// Stops tasks on ineligible instances, and all but the oldest task on an instance that has several.
 fn leave(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
-    meant: &BTreeSet<InstanceId>,
+    eligible: &BTreeSet<InstanceId>,
     healthy: &mut u64,
 ) {
     let lost = service_view.leaving().filter(|one| one.is_lost());
-    let unwanted = lost.filter(|one| !meant.contains(&one.task.instance));
+    let unwanted = lost.filter(|one| !eligible.contains(&one.task.instance));
     replica::stop(service_view, plan, unwanted.collect(), healthy);
     let mut seen = BTreeSet::new();
     let mut by_age: Vec<_> = service_view.staying().collect();
     by_age.sort_by_key(|one| (one.task.created_at, one.task.id));
-    by_age.retain(|one| !meant.contains(&one.task.instance) || !seen.insert(one.task.instance));
+    by_age.retain(|one| !eligible.contains(&one.task.instance) || !seen.insert(one.task.instance));
     let count = by_age.len() as u64;
     replica::stop(
         service_view,
@@ -146,7 +147,7 @@ fn leave(
     );
 }
 
-/// Tasks on instances that are drained whose time has not come: others that services will move are still there.
+/// Returns a predicate for daemon tasks that must stay on a draining instance, because replica tasks still run there.
 fn goes_last<'s>(service_view: &'s ServiceView<'_>) -> impl Fn(&Task) -> bool + use<'s> {
     |task| {
         let instance = service_view.state.instance(&task.instance);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::launch::{self, Kind};
+use super::launch::{self, TaskTemplate};
 use super::plan::Plan;
 use super::view::ServiceView;
 use crate::documents::{Controller, Scheduling};
@@ -12,8 +12,8 @@ use crate::placement::{Pool, why_after};
 use crate::reconcile::Policy;
 use crate::state::{ServiceStatus, State};
 
-/// A task of a step that follows others: how many tasks of its plan each instance has already, the steps of its service before, and its
-/// capacity provider, if it is known.
+/// The context of a task that follows other tasks in a step: how many tasks the plan had placed on each instance, the service's
+/// step count at that time, and the task's capacity provider, if known.
 #[derive(Default)]
 pub(crate) struct Earlier {
     pub(crate) drawn: BTreeMap<InstanceId, u32>,
@@ -21,7 +21,8 @@ pub(crate) struct Earlier {
     pub(crate) provider: Option<ProviderName>,
 }
 
-/// Where the next task of a deployment goes, or of the one that leads where none is named or it is gone; `None` if none starts tasks.
+/// Explains where a deployment's next task would go. If `deployment` is `None` or no longer exists, the service's lead deployment
+/// is used. Returns `None` if no deployment can start tasks.
 pub(crate) fn why_next(
     state: &State,
     key: &ServiceKey,
@@ -33,17 +34,17 @@ pub(crate) fn why_next(
     let service_view = ServiceView::new(state, service, &policy, state.now());
     let named = deployment.and_then(|id| service.deployment(id));
     let deployment = named.or(service_view.lead)?;
-    let kind = Kind::of(&service_view, &mut Plan::default(), deployment)?;
+    let template = TaskTemplate::of(&service_view, &mut Plan::default(), deployment)?;
     let provider = earlier
         .provider
         .as_ref()
-        .or(kind.next_provider(&service_view));
+        .or(template.next_provider(&service_view));
     let pool = provider.and_then(|provider| Pool::of(state, provider));
     let rules = match pool {
-        Some(pool) => kind.rules.within(pool),
-        None => kind.rules.clone(),
+        Some(pool) => template.rules.within(pool),
+        None => template.rules.clone(),
     };
-    let mut problem = kind.problem(&service_view, 1);
+    let mut problem = template.problem(&service_view, 1);
     problem.rules = &rules;
     if let Some(steps) = earlier.steps {
         let mut before = service.clone();
@@ -54,7 +55,7 @@ pub(crate) fn why_next(
     Some(Explained {
         why,
         rules,
-        definition: kind.definition.id.clone(),
+        definition: template.definition.id.clone(),
         chooser: match service.spec.scheduling {
             Scheduling::Replica => Chooser::Placement,
             Scheduling::Daemon => Chooser::Daemon,
@@ -62,7 +63,7 @@ pub(crate) fn why_next(
     })
 }
 
-/// How many of the tasks that a service wants are not there, or not where they may stay.
+/// How many of a service's desired tasks are absent or need replacing.
 #[must_use]
 pub fn missing(state: &State, key: &ServiceKey) -> u64 {
     let service = state.service(key);

@@ -1,4 +1,4 @@
-//! Starts the task of a lifecycle hook. It is no member of the service, but has its network and placement constraints.
+//! Starts the task of a lifecycle hook. The task does not belong to the service, but uses the service's network and placement constraints.
 
 use super::messages;
 use super::plan::Plan;
@@ -13,7 +13,7 @@ use crate::state::{Deployment, PauseStatus, Topic};
 /// How soon placement is tried again.
 const RETRY_MS: u64 = 5000;
 
-/// Adds the first hook task that the deployment waits for and that has not started; whether it did.
+/// Plans the next hook task that the deployment waits for, unless it has started. Returns whether a task was planned.
 pub(super) fn start(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,

@@ -1,4 +1,4 @@
-//! Places a deployment's tasks: their requirements, their instances, and the service event if there is none.
+//! Places a deployment's tasks, and emits a service event if no instance can run them.
 
 use std::iter;
 
@@ -13,16 +13,16 @@ use crate::ids::{InstanceId, ProviderName, TaskId};
 use crate::mint::IdGenerator;
 use crate::network::NetworkRequest;
 use crate::placement::{
-    Constraint, Facts, Need, Order, Placement, Pool, Problem, ProviderRequest, Refusal, Refused,
-    RuleError, Rules, Shared, Strategy, find, place, place_on, share,
+    Constraint, Facts, Need, Order, Placement, Pool, Problem, ProviderPlacement, ProviderRequest,
+    Refusal, Refused, RuleError, Rules, Strategy, find, place, place_on, share,
 };
 use crate::state::{Deployment, Instance, Membership, Revision, Service, TaskDefinition, Topic};
 
-/// When placement found no room, it is tried again after this long, unless an instance comes before.
+/// The delay before a failed placement is retried, unless an instance joins earlier.
 const PLACE_AGAIN_MS: u64 = 15_000;
 
-/// The kind of task that a deployment starts.
-pub(super) struct Kind<'a> {
+/// Everything needed to place and build the tasks of one deployment.
+pub(super) struct TaskTemplate<'a> {
     deployment: &'a Deployment,
     pub(super) definition: &'a TaskDefinition,
     revision: &'a Revision,
@@ -35,8 +35,9 @@ pub(super) struct Kind<'a> {
     tags: Tags,
 }
 
-impl<'a> Kind<'a> {
-    /// `None` if its definition or revision is gone, which `apply` does not let happen, or if its rules cannot be read, which is said.
+impl<'a> TaskTemplate<'a> {
+    /// Returns `None` and emits an event if the placement rules cannot be parsed. Also returns `None` if the definition or
+    /// revision is missing, which `apply` prevents.
     pub(super) fn of(
         service_view: &ServiceView<'a>,
         plan: &mut Plan,
@@ -106,7 +107,7 @@ impl<'a> Kind<'a> {
         }
     }
 
-    fn wish(&self, service_view: &ServiceView<'_>, provider: &ProviderName) -> TaskDemand {
+    fn demand(&self, service_view: &ServiceView<'_>, provider: &ProviderName) -> TaskDemand {
         TaskDemand {
             definition: self.definition.id.clone(),
             provider: provider.clone(),
@@ -126,7 +127,7 @@ impl<'a> Kind<'a> {
         }
     }
 
-    /// How many of the tasks that are wanted each capacity provider has.
+    /// The number of staying tasks on each capacity provider.
     fn have(&self, service_view: &ServiceView<'_>) -> Vec<usize> {
         let has = |item: &StrategyItem| {
             let staying = service_view.staying().map(|one| one.task.provider.as_ref());
@@ -144,39 +145,39 @@ impl<'a> Kind<'a> {
         next.map(|(item, _)| &item.provider)
     }
 
-    /// Places tasks wherever placement says, or shares them out among capacity providers, each counting what it has of those that
-    /// are wanted; and why there was no room for more.
+    /// Places up to `count` tasks, but no more than `most`. With a capacity provider strategy, the distribution accounts for each
+    /// provider's staying tasks. The result includes the reasons for unplaced tasks.
     fn place(
         &self,
         service_view: &ServiceView<'_>,
         (count, most): (usize, usize),
         mint: &mut IdGenerator,
-    ) -> Shared {
+    ) -> ProviderPlacement {
         let (problem, order) = (self.problem(service_view, count), self.order(service_view));
         let strategy = &self.revision.spec.strategy;
         if strategy.is_empty() {
             let count = count.min(most);
             let plan = place(&Problem { count, ..problem });
             let tasks = plan.placed.iter().map(|one| order.task(one, mint));
-            return Shared {
+            return ProviderPlacement {
                 tasks: tasks.collect(),
                 refused: plan.refused,
                 short: Vec::new(),
             };
         }
         let have = self.have(service_view);
-        let tender = ProviderRequest {
+        let provider_request = ProviderRequest {
             problem,
             order,
             strategy,
             have: &have,
             most,
         };
-        tender.place(mint)
+        provider_request.place(mint)
     }
 }
 
-/// The constraints of the service and of the definition; the strategies of the service, or ECS's where it names none.
+/// Combines the service's and the definition's constraints with the service's strategies.
 fn rules(service: &Service, definition: &TaskDefinition) -> Result<Rules, RuleError> {
     let spec = &service.spec;
     let mut rules = Rules::read(&definition.spec, &spec.constraints, &[])?;
@@ -184,7 +185,7 @@ fn rules(service: &Service, definition: &TaskDefinition) -> Result<Rules, RuleEr
     Ok(rules)
 }
 
-/// The strategies of the service, or ECS's where it names none.
+/// The service's placement strategies, or ECS's default if it has none.
 pub(super) fn strategies(spec: &ServiceSpec) -> Result<Vec<Strategy>, RuleError> {
     if spec.strategies.is_empty() {
         return Ok(Strategy::of_services());
@@ -217,10 +218,10 @@ fn task_tags(service: &Service, definition: &TaskDefinition) -> Tags {
     tags
 }
 
-/// About how large a step may be; a proposal takes three times as much.
+/// The approximate size limit of a step. A proposal can hold three times as much.
 const STEP_BYTES: usize = 256 << 10;
 
-/// How many tasks of the deployment one step may start: their tags and containers all travel with each.
+/// How many tasks of the deployment fit in one step. Each task carries its own copy of its tags and containers.
 pub(super) fn step_max(service_view: &ServiceView<'_>, deployment: &Deployment) -> usize {
     let definition = service_view.state.definition(&deployment.definition);
     let tags = definition.map(|one| task_tags(service_view.service, one));
@@ -238,7 +239,7 @@ pub(super) fn step_max(service_view: &ServiceView<'_>, deployment: &Deployment) 
     (STEP_BYTES / task_bytes).max(1)
 }
 
-/// Places up to `count` tasks wherever placement says, and no more than `most`; how many found a place.
+/// Places up to `count` tasks, but no more than `most`, on any instances. Returns how many were placed.
 pub(super) fn place_anywhere(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -246,14 +247,14 @@ pub(super) fn place_anywhere(
     (count, most): (usize, usize),
     mint: &mut IdGenerator,
 ) -> usize {
-    let Some(kind) = Kind::of(service_view, plan, deployment) else {
+    let Some(template) = TaskTemplate::of(service_view, plan, deployment) else {
         return 0;
     };
-    let mut shared = kind.place(service_view, (count, most), mint);
+    let mut shared = template.place(service_view, (count, most), mint);
     provisioning::claim(service_view, deployment.id, &mut shared.tasks);
     let placed = shared.tasks.len();
     let tasks = shared.tasks.into_iter();
-    plan.start.extend(tasks.map(|task| kind.start(task)));
+    plan.start.extend(tasks.map(|task| template.start(task)));
     plan.unplaced.short = Some(shared.short);
     if placed < count.min(most) {
         no_room(service_view, plan, &shared.refused);
@@ -261,7 +262,7 @@ pub(super) fn place_anywhere(
     placed
 }
 
-/// Lets tasks of the deployment wait for their providers, as many as are `short` and no more than there is `room` for.
+/// Creates waiting tasks for the providers' shortfalls in `short`, up to `room` tasks in total.
 pub(super) fn wait(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -276,16 +277,16 @@ pub(super) fn wait(
     if all.is_empty() {
         return;
     }
-    let Some(kind) = Kind::of(service_view, plan, deployment) else {
+    let Some(template) = TaskTemplate::of(service_view, plan, deployment) else {
         return;
     };
     let most = step_max(service_view, deployment).saturating_sub(plan.start.len());
     plan.has_more |= all.len() > most;
-    let order = kind.order(service_view);
+    let order = template.order(service_view);
     let waits = all.into_iter().take(most).map(|provider| {
         let mut new = order
             .with(provider)
-            .waiting(kind.wish(service_view, provider), mint);
+            .waiting(template.demand(service_view, provider), mint);
         new.service = Some(Membership {
             name: service_view.service.key.name.clone(),
             deployment: deployment.id,
@@ -295,7 +296,7 @@ pub(super) fn wait(
     plan.wait.extend(waits);
 }
 
-/// Places one task on each of `instances`, as far as they take it and until `most` did; how many did.
+/// Places one task on each of `instances` where it fits, up to `most` tasks. Returns how many were placed.
 pub(super) fn place_each(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -303,10 +304,10 @@ pub(super) fn place_each(
     (instances, most): (&[InstanceId], usize),
     mint: &mut IdGenerator,
 ) -> usize {
-    let Some(kind) = Kind::of(service_view, plan, deployment) else {
+    let Some(template) = TaskTemplate::of(service_view, plan, deployment) else {
         return 0;
     };
-    let problem = kind.problem(service_view, 1);
+    let problem = template.problem(service_view, 1);
     let (before, mut refused) = (plan.start.len(), Vec::new());
     for id in instances {
         if plan.start.len() - before == most {
@@ -317,8 +318,8 @@ pub(super) fn place_each(
         };
         match place_on(&problem, instance) {
             Ok(placed) => {
-                let task = kind.order(service_view).task(&placed, mint);
-                plan.start.push(kind.start(task));
+                let task = template.order(service_view).task(&placed, mint);
+                plan.start.push(template.start(task));
             }
             Err(why) => refused.push(Refused { instance: *id, why }),
         }
@@ -329,8 +330,8 @@ pub(super) fn place_each(
     plan.start.len() - before
 }
 
-/// The first of `candidates` for which placement, with the task removed from its group, finds a better instance; and that instance. The task keeps
-/// its reservations, because it is stopped last, and it stays with its capacity provider.
+/// Finds the first candidate for which placement chooses a better instance when the task is removed from its group. Returns the
+/// candidate and the placement. The task keeps its reservations, because it is stopped last. It also keeps its capacity provider.
 pub(super) fn place_better<'m, 's>(
     service_view: &ServiceView<'s>,
     plan: &mut Plan,
@@ -338,22 +339,22 @@ pub(super) fn place_better<'m, 's>(
     candidates: Vec<&'m Member<'s>>,
     is_better: impl Fn(&Member<'_>, &Instance) -> bool,
 ) -> Option<(&'m Member<'s>, Placement)> {
-    let kind = Kind::of(service_view, plan, deployment)?;
+    let template = TaskTemplate::of(service_view, plan, deployment)?;
     candidates.into_iter().find_map(|member| {
         let fork = service_view.state.without(member.task.id);
         let provider = member.task.provider.as_ref();
         let pool = provider.and_then(|provider| Pool::of(service_view.state, provider));
-        let within = pool.map(|pool| kind.rules.within(pool));
-        let mut problem = kind.problem(service_view, 1);
+        let within = pool.map(|pool| template.rules.within(pool));
+        let mut problem = template.problem(service_view, 1);
         problem.state = &fork;
-        problem.rules = within.as_ref().unwrap_or(&kind.rules);
+        problem.rules = within.as_ref().unwrap_or(&template.rules);
         let placed = find(&problem).pop()?;
         let instance = service_view.state.instance(&placed.instance)?;
         is_better(member, instance).then_some((member, placed))
     })
 }
 
-/// Starts a task like `member` where `placed` says.
+/// Starts a replacement for `member` at the given placement, with the same capacity provider.
 pub(super) fn start_at(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -361,19 +362,19 @@ pub(super) fn start_at(
     (member, placed): (&Member<'_>, &Placement),
     mint: &mut IdGenerator,
 ) -> Option<TaskId> {
-    let kind = Kind::of(service_view, plan, deployment)?;
-    let order = kind.order(service_view);
+    let template = TaskTemplate::of(service_view, plan, deployment)?;
+    let order = template.order(service_view);
     let provider = member.task.provider.as_ref();
     let order = provider.map_or(order, |provider| order.with(provider));
-    let start = kind.start(order.task(placed, mint));
+    let start = template.start(order.task(placed, mint));
     let id = start.task.id;
     plan.start.push(start);
     Some(id)
 }
 
-/// The instances that are eligible for the deployment's tasks: those with its required attributes that satisfy its constraints, whatever tasks of its
-/// own run there now. Unknown if its rules cannot be parsed.
-pub(super) fn is_meant_for<'a>(
+/// Returns a predicate for the instances that have the deployment's required attributes and satisfy its constraints, ignoring
+/// `distinctInstance`. Fails if the rules cannot be parsed.
+pub(super) fn is_eligible<'a>(
     service_view: &ServiceView<'a>,
     deployment: &Deployment,
 ) -> Result<impl Fn(&Instance) -> bool + use<'a>, RuleError> {
@@ -401,7 +402,7 @@ pub(super) fn is_meant_for<'a>(
     })
 }
 
-/// Nothing can be placed: said once, with the reason.
+/// Reports once that no task can be placed, because the placement rules cannot be parsed.
 pub(super) fn unreadable(service_view: &ServiceView<'_>, plan: &mut Plan, why: &RuleError) {
     plan.is_unplaceable = true;
     plan.emit_about(
@@ -418,7 +419,7 @@ fn no_room(service_view: &ServiceView<'_>, plan: &mut Plan, refused: &[Refused])
     plan.emit_about(service_view, Topic::Placement, message);
 }
 
-/// How far an instance came with a task before it refused it: the one that came farthest is the closest match.
+/// Ranks a refusal by how many filters the instance passed. The highest rank is reported as the closest match.
 pub(super) fn closeness(why: &Refusal) -> u8 {
     match why {
         Refusal::Capacity(_) | Refusal::Volume(..) | Refusal::NotActive => 0,

@@ -12,11 +12,11 @@ use crate::placement::{Refusal, Refused, RuleError};
 use crate::state::{Deployment, Membership, StopCode, Task};
 use crate::table::RowKey;
 
-/// Ends messages about placement, as in ECS.
+/// The last sentence of placement failure messages, as in ECS.
 const MORE: &str =
     "For more information, see the Troubleshooting section of the Amazon ECS Developer Guide.";
 
-/// A failure is reported again once so many events have followed, so that it stays among the newest.
+/// A failure is reported again after this many other events, so that it stays among the newest events.
 const REPEATS_SEARCHED: usize = 10;
 
 fn of(service_view: &ServiceView<'_>, text: impl AsRef<str>) -> String {
@@ -28,14 +28,14 @@ fn of(service_view: &ServiceView<'_>, text: impl AsRef<str>) -> String {
 }
 
 /// The events for the tasks that a step starts and stops.
-pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan) {
-    let sick: Vec<TaskId> = plan
+pub(super) fn task_changes(service_view: &ServiceView<'_>, plan: &mut Plan) {
+    let unhealthy: Vec<TaskId> = plan
         .stop
         .iter()
         .filter(|stop| stop.is_failure)
         .map(|stop| stop.task)
         .collect();
-    for task in sick {
+    for task in unhealthy {
         let text = match service_view
             .state
             .task(&task)
@@ -75,7 +75,7 @@ fn list(tasks: &[TaskId]) -> String {
 
 /// stoppedReason of a task that its service stops.
 pub(super) fn stop_reason(service_view: &ServiceView<'_>, member: &Member<'_>) -> String {
-    match member.standing {
+    match member.role {
         TaskRole::Unhealthy => match member.task.unhealthy_target() {
             Some((group, _)) => format!("Task failed ELB health checks in (target-group {group})"),
             None => "Task failed container health checks".to_owned(),
@@ -87,7 +87,7 @@ pub(super) fn stop_reason(service_view: &ServiceView<'_>, member: &Member<'_>) -
     }
 }
 
-/// The same of one that is not wanted any more.
+/// The stoppedReason of a task that is no longer needed.
 pub(super) fn scaled(service_view: &ServiceView<'_>, member: Option<&Membership>) -> String {
     let by = match service_view.service.spec.controller {
         Controller::Ecs => service_view
@@ -102,7 +102,7 @@ pub(super) fn scaled(service_view: &ServiceView<'_>, member: Option<&Membership>
     }
 }
 
-/// The same of one that is stopped because another of the service's tasks was started where it is better placed.
+/// The stoppedReason of a task that rebalancing replaced.
 pub(super) fn moved(service_view: &ServiceView<'_>) -> String {
     match service_view.service.primary() {
         Some(primary) => format!(
@@ -260,27 +260,27 @@ pub(super) fn protected(service_view: &ServiceView<'_>) -> String {
     )
 }
 
-/// Why a task was not placed: no instances at all, or what is in the way on the one that came closest.
+/// The event for a failed placement. It reports either that there are no instances, or why the closest match was refused.
 pub(super) fn not_placed(service_view: &ServiceView<'_>, refused: &[Refused]) -> String {
     if let Some(message) = waits_for_volume(service_view, refused) {
         return message;
     }
     let head =
         "was unable to place a task because no container instance met all of its requirements.";
-    // Of those that came equally far, the lowest id.
+    // Ties go to the lowest instance id.
     let closest = refused.iter().rev().max_by_key(|one| closeness(&one.why));
     let why = match closest {
         None => "Reason: No Container Instances were found in your cluster.".to_owned(),
         Some(one) => format!(
             "The closest matching (container-instance {}) {}",
             one.instance,
-            in_the_way(&one.why)
+            refusal_text(&one.why)
         ),
     };
     of(service_view, format!("{head} {why} {MORE}"))
 }
 
-/// For a service whose sticky volume is tied: the instance that holds it, and why that one takes no task.
+/// The event for a service whose sticky volume is tied to an instance that cannot accept the task.
 fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Option<String> {
     let definition = service_view
         .state
@@ -308,7 +308,7 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
             format!("is draining. To keep the data, run `quorate volume move {name}`.")
         }
         Some(Refusal::AgentDisconnected) => "is disconnected.".to_owned(),
-        Some(other) => in_the_way(other),
+        Some(other) => refusal_text(other),
     };
     let text = format!(
         "is waiting for (container-instance {holder}), which holds the sticky volume {name} and {why} \
@@ -317,7 +317,7 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
     Some(of(service_view, text))
 }
 
-/// For a service whose task has a sticky volume, and may still run on an instance that is out of reach.
+/// The event for a service whose task has a sticky volume and may still run on an unreachable instance.
 pub(super) fn waits_for_instance(service_view: &ServiceView<'_>, task: &Task) -> String {
     let name = service_view.state.sticky_volumes_of(task).join(", ");
     let text = format!(
@@ -382,13 +382,13 @@ fn not_applied(service_view: &ServiceView<'_>, plan: &mut Plan) {
     }
 }
 
-/// Rules that were taken when they were written, and that this version cannot read.
+/// The event for placement rules that were accepted when stored, but that this release cannot parse.
 pub(super) fn unreadable(service_view: &ServiceView<'_>, why: &RuleError) -> String {
     let head = "was unable to place a task because its placement rules can not be read:";
     of(service_view, format!("{head} {why}"))
 }
 
-fn in_the_way(why: &Refusal) -> String {
+fn refusal_text(why: &Refusal) -> String {
     match why {
         Refusal::Cpu => "has insufficient CPU units available.".to_owned(),
         Refusal::Memory | Refusal::Overcommitted => "has insufficient memory available.".to_owned(),

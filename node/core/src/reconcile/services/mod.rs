@@ -1,9 +1,13 @@
-//! Services: what the scheduler decides about each that is to be looked at, one step at a time, each on the state that the steps
-//! before it lead to.
+//! The service scheduler. It plans one step at a time for each due service, on a copy of the state that includes the earlier steps.
 //!
-//! A pass is pure: [`ServiceView`] is the current situation; [`replica`], [`daemon`] and [`sets`] decide which tasks start and stop, [`progress`] the
-//! state of deployments, [`balance`] the moves of a steady service, and [`messages`] the events. `apply` applies a step as a whole, or rejects it if
-//! the service has changed meanwhile.
+//! Planning is pure. It reads a [`ServiceView`] and collects decisions in a [`Plan`]:
+//!
+//! - [`replica`], [`daemon`] and [`sets`] decide which tasks start and stop.
+//! - [`progress`] completes, fails and rolls back deployments.
+//! - [`balance`] rebalances a steady service.
+//! - [`messages`] formats the service events.
+//!
+//! `apply` applies a step atomically, or rejects it if the service has changed in the meantime.
 
 mod balance;
 mod daemon;
@@ -31,22 +35,22 @@ use crate::command::{Command, Entry, Item, ServiceStep};
 use crate::documents::{Controller, Scheduling};
 use crate::ids::{InstanceId, ServiceKey};
 use crate::mint::IdGenerator;
-use crate::state::{Crowd, Service, ServiceStatus, State, Task};
+use crate::state::{RebalanceNeed, Service, ServiceStatus, State, Task};
 use crate::time::Millis;
 
 use plan::Plan;
 use view::ServiceView;
 
-/// Tasks started or stopped in one step: keeps an entry far below the limit of the log.
+/// The most tasks that one step starts or stops. This keeps an entry far below the log's size limit.
 const TASKS_PER_STEP: usize = 100;
-/// Steps of one service in one pass, so that a large one does not delay the others for long.
+/// The most steps per service in one pass, so that a large service does not delay other services for long.
 const STEPS_PER_SERVICE: usize = 8;
-/// Steps in one pass. The remaining services come first in the next.
+/// The most steps in one pass. The remaining services come first in the next pass.
 const STEPS_PER_PASS: usize = 64;
 /// How often a service checks whether it still has to wait for the first report of an instance that is back.
 const REPORT_POLL_MS: u64 = 2_000;
 
-/// Appends the services' commands to `commands`, assuming the earlier ones.
+/// Appends the steps of due services to `due_commands`. Planning assumes that the commands already in the list are applied.
 pub(super) fn append_due(
     state: &State,
     policy: &Policy,
@@ -60,7 +64,7 @@ pub(super) fn append_due(
         apply_locally(&mut view, command, now, mint);
     }
     let mut due: Vec<&Service> = view.services_due(now).take(STEPS_PER_PASS).collect();
-    // ECS starts daemons before all others, which would take their room.
+    // ECS starts daemons first, because other services would use up their capacity.
     due.sort_by_key(|service| service.spec.scheduling != Scheduling::Daemon);
     let due: Vec<ServiceKey> = due.iter().map(|service| service.key.clone()).collect();
     let before = due_commands.len();
@@ -73,7 +77,7 @@ pub(super) fn append_due(
             if due_commands.len() - before >= STEPS_PER_PASS {
                 return;
             }
-            let Some(mut step) = look(&view, &key, policy, now, mint) else {
+            let Some(mut step) = decide_if_due(&view, &key, policy, now, mint) else {
                 break;
             };
             step.lost = lost.get(&key).cloned().unwrap_or_default();
@@ -95,13 +99,13 @@ fn may_miss_a_change(state: &State, step: &ServiceStep) -> bool {
         // An earlier command of the pass may have no effect, and another change may bring the count to the same number.
         let assumes_changes = service.changes != step.seen_changes;
         // A new instance counts as a change only for services that already wait for one.
-        let begins_to_wait = step.crowd != Crowd::None
+        let begins_to_wait = step.crowd != RebalanceNeed::None
             && (step.crowd != service.balance.crowd || service.balance.is_stirred);
         assumes_changes || begins_to_wait
     })
 }
 
-/// By service, the instances with tasks of it that are to be given up.
+/// For each service, the instances on which `due_commands` declare its tasks lost.
 fn lost(state: &State, due_commands: &[Command]) -> BTreeMap<ServiceKey, Vec<InstanceId>> {
     let mut lost: BTreeMap<ServiceKey, Vec<InstanceId>> = BTreeMap::new();
     for command in due_commands {
@@ -121,7 +125,7 @@ fn lost(state: &State, due_commands: &[Command]) -> BTreeMap<ServiceKey, Vec<Ins
 }
 
 /// The plan for a service; `None` if it is not due.
-fn look(
+fn decide_if_due(
     state: &State,
     key: &ServiceKey,
     policy: &Policy,
@@ -152,23 +156,23 @@ fn decide(
         ServiceStatus::Inactive => {}
         ServiceStatus::Draining => progress::end(&service_view, &mut plan),
         ServiceStatus::Active if service.spec.controller == Controller::External => {
-            sets::keep(&service_view, &mut plan, mint);
+            sets::plan_sets(&service_view, &mut plan, mint);
             return Some(plan.into_step(&service_view, mint));
         }
         ServiceStatus::Active => {
             if service.spec.scheduling == Scheduling::Daemon {
                 daemon::count(&service_view, &mut plan);
             }
-            if !plan.is_turning_back {
-                progress::turns(&service_view, &mut plan);
+            if !plan.needs_replanning {
+                progress::transitions(&service_view, &mut plan);
             }
-            let is_full = plan.is_turning_back
+            let is_full = plan.needs_replanning
                 || traffic::stop_abandoned(&service_view, &mut plan)
                 || hook_tasks::start(&service_view, &mut plan, mint);
             match traffic::green(&service_view) {
                 _ if is_full => {}
-                Some(green) => traffic::moves(&service_view, &green, &mut plan, mint),
-                None => service_view.moves(&mut plan, mint),
+                Some(green) => traffic::plan_tasks(&service_view, &green, &mut plan, mint),
+                None => service_view.plan_tasks(&mut plan, mint),
             }
         }
     }
@@ -177,7 +181,7 @@ fn decide(
     Some(plan.into_step(&service_view, mint))
 }
 
-/// The view after `command`.
+/// Applies `command` to the planning copy of the state.
 pub(super) fn apply_locally(
     view: &mut State,
     command: &Command,

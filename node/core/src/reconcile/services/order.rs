@@ -1,6 +1,10 @@
-//! Which of several tasks is stopped first. ECS: those that are not healthy yet; then by the service's strategies, as they placed them: a spread gives up
-//! a task of its most crowded place, binpack one of the instance that has most left, so that it becomes empty; where it names none, of the most crowded
-//! zone. Then of the instance with most tasks of the service. Ties: the youngest, then the highest id.
+//! Chooses which of a service's tasks to stop first. As in ECS, the criteria are, in order:
+//!
+//! 1. Tasks that are not healthy yet.
+//! 2. The service's placement strategies. `spread` stops a task in the most crowded location. `binpack` stops a task on the
+//!    instance with the most free resources, to empty it. The default is the most crowded zone.
+//! 3. The instance with the most tasks of the service.
+//! 4. The youngest task, then the highest id.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,30 +15,30 @@ use crate::ids::InstanceId;
 use crate::placement::{Measure, Over, STRATEGIES_MAX, Strategy};
 use crate::state::Instance;
 
-/// Where the service's tasks are: by what each strategy spreads over, and by instance.
-struct Crowds<'a> {
+/// The service's task counts, by the value of each spread attribute and by instance.
+struct TaskCounts<'a> {
     strategies: Vec<Strategy>,
     by_value: Vec<BTreeMap<&'a str, u64>>,
     by_instance: BTreeMap<InstanceId, u64>,
 }
 
-impl<'a> Crowds<'a> {
+impl<'a> TaskCounts<'a> {
     fn of(service_view: &ServiceView<'a>) -> Self {
-        // Rules that cannot be read place nothing, and an event says so: then tasks are given up as if there were none.
+        // Unreadable rules are reported by a service event elsewhere. Here, fall back to the default strategy.
         let strategies = launch::strategies(&service_view.service.spec)
             .unwrap_or_else(|_| Strategy::of_services())
             .into_iter()
             .take(STRATEGIES_MAX)
             .collect::<Vec<_>>();
-        let mut crowds = Self {
+        let mut task_counts = Self {
             by_value: vec![BTreeMap::new(); strategies.len()],
             by_instance: BTreeMap::new(),
             strategies,
         };
         for member in &service_view.members {
-            crowds.change(service_view, member, |count| *count += 1);
+            task_counts.change(service_view, member, |count| *count += 1);
         }
-        crowds
+        task_counts
     }
 
     fn change(
@@ -53,13 +57,13 @@ impl<'a> Crowds<'a> {
         }
     }
 
-    /// What each strategy has against the instance; the greatest is left first.
-    fn against(&self, service_view: &ServiceView<'a>, id: InstanceId) -> [u64; STRATEGIES_MAX] {
+    /// Each strategy's score for stopping a task on the instance. The highest score is stopped first.
+    fn stop_scores(&self, service_view: &ServiceView<'a>, id: InstanceId) -> [u64; STRATEGIES_MAX] {
         let instance = service_view.state.instance(&id);
         let free = |measure: fn(&Instance) -> u64| instance.map_or(0, measure);
-        let mut against = [0; STRATEGIES_MAX];
+        let mut stop_scores = [0; STRATEGIES_MAX];
         for (place, strategy) in self.strategies.iter().enumerate() {
-            against[place] = match strategy {
+            stop_scores[place] = match strategy {
                 Strategy::Spread(Over::Instance) => self.by_instance[&id],
                 Strategy::Spread(Over::Attribute(name)) => {
                     self.by_value[place][value(instance, name)]
@@ -69,7 +73,7 @@ impl<'a> Crowds<'a> {
                 Strategy::Random => 0,
             };
         }
-        against
+        stop_scores
     }
 }
 
@@ -82,7 +86,7 @@ fn value<'a>(instance: Option<&'a Instance>, name: &str) -> &'a str {
 /// One more than a step takes, so that a caller can see that there are more.
 const CHOSEN_MAX: u64 = TASKS_PER_STEP as u64 + 1;
 
-/// The first `count` of `candidates`, in the order in which they are to be stopped; never many more than a step takes.
+/// The first `count` unprotected candidates in stop order, limited to [`CHOSEN_MAX`].
 pub(super) fn first<'m, 'a>(
     service_view: &ServiceView<'a>,
     candidates: impl Iterator<Item = &'m Member<'a>>,
@@ -99,31 +103,31 @@ where
     if left.is_empty() {
         return left;
     }
-    let mut crowds = Crowds::of(service_view);
+    let mut task_counts = TaskCounts::of(service_view);
     let mut chosen = Vec::new();
     while (chosen.len() as u64) < count && !left.is_empty() {
         let next = (0..left.len())
-            .max_by_key(|place| rank(service_view, &crowds, left[*place]))
+            .max_by_key(|place| rank(service_view, &task_counts, left[*place]))
             .expect("something is left");
         let member = left.swap_remove(next);
-        crowds.change(service_view, member, |count| *count -= 1);
+        task_counts.change(service_view, member, |count| *count -= 1);
         chosen.push(member);
     }
     chosen
 }
 
-/// Compared member by member; the greatest is stopped first.
+/// The sort key for stopping. The task with the greatest key is stopped first.
 fn rank<'a>(
     service_view: &ServiceView<'a>,
-    crowds: &Crowds<'a>,
+    task_counts: &TaskCounts<'a>,
     member: &Member<'a>,
 ) -> impl Ord + use<> {
     (
         Reverse(member.is_healthy),
         Reverse(member.is_running()),
         Reverse(member.is_lost()),
-        crowds.against(service_view, member.task.instance),
-        crowds.by_instance[&member.task.instance],
+        task_counts.stop_scores(service_view, member.task.instance),
+        task_counts.by_instance[&member.task.instance],
         member.task.created_at,
         member.task.id,
     )

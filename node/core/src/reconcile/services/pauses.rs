@@ -1,4 +1,4 @@
-//! Deployments that wait at lifecycle hooks.
+//! Decides when a deployment pauses at a lifecycle hook, and when the pause times out.
 
 use super::plan::Plan;
 use super::view::ServiceView;
@@ -31,7 +31,7 @@ fn pauses_at<'a>(
         .filter(move |one| (one.stage, one.round) == (stage, round))
 }
 
-/// The first of `stages` that the service's hooks make the deployment wait at and that is not behind it.
+/// The first of `stages` at which the deployment must still wait for a hook.
 fn gate(service: &Service, record: &ServiceDeployment, stages: &[Stage]) -> Option<Stage> {
     let has_hook = |stage: &Stage| {
         let mut hooks = service.spec.hooks.iter();
@@ -46,7 +46,8 @@ fn gate(service: &Service, record: &ServiceDeployment, stages: &[Stage]) -> Opti
     stages.iter().copied().find(waits)
 }
 
-/// The deployment that tasks should be of. While PRIMARY may not start its first, the last completed one is kept up.
+/// The deployment that the service's tasks should belong to. This is PRIMARY, or the last completed deployment while a hook
+/// blocks PRIMARY's first task.
 pub(super) fn lead<'a>(state: &State, service: &'a Service) -> Option<&'a Deployment> {
     let primary = service.primary()?;
     let record = state.service_deployment(primary.id);
@@ -62,8 +63,8 @@ pub(super) fn lead<'a>(state: &State, service: &'a Service) -> Option<&'a Deploy
     }
 }
 
-/// Lets PRIMARY wait where it has to; whether it does.
-pub(super) fn holds(
+/// Starts or times out PRIMARY's pauses at `stages`. Returns whether the deployment is paused.
+pub(super) fn is_paused(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
     primary: &Deployment,
@@ -80,13 +81,13 @@ pub(super) fn holds(
     if awaiting.clone().next().is_none() {
         let deployment = primary.id;
         plan.turns.push(Transition::Pause { deployment, stage });
-        plan.is_turning_back = true;
+        plan.needs_replanning = true;
     } else if awaiting
         .clone()
         .any(|one| one.status == PauseStatus::Awaiting && one.expires_at <= service_view.now)
     {
         plan.turns.push(Transition::TimeOut(primary.id));
-        plan.is_turning_back = true;
+        plan.needs_replanning = true;
     } else {
         awaiting
             .by_ref()

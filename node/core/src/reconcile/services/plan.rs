@@ -12,11 +12,11 @@ use crate::command::{
 use crate::ids::{DeploymentId, TaskId};
 use crate::mint::IdGenerator;
 use crate::state::health::STEADY_MS;
-use crate::state::{Crowd, Topic};
+use crate::state::{RebalanceNeed, Topic};
 use crate::time::Millis;
 use crate::version::StateVersion;
 
-/// ECS: the same message is not said again within six hours, unless its cause changed.
+/// As in ECS, an event is not repeated within six hours, unless its cause changed.
 const REPEAT_EVENT_MS: u64 = 6 * 60 * 60 * 1000;
 
 /// The decisions of one pass.
@@ -28,17 +28,17 @@ pub(super) struct Plan {
     pub(super) hook: Option<Box<HookStart>>,
     pub(super) unplaced: Unplaced,
     pub(super) turns: Vec<Transition>,
-    /// A deployment fails or comes back, or the number wanted changes: what should move is seen after that.
-    pub(super) is_turning_back: bool,
+    /// The step changes a deployment's state or the desired count, so task changes must be planned in the next step.
+    pub(super) needs_replanning: bool,
     /// There is more to do than one step takes.
     pub(super) has_more: bool,
-    /// A row of failures ends with this step: what may move is seen after it.
+    /// The step resets a count of consecutive failures, so the next step may be able to start tasks.
     pub(super) recovers: bool,
     pub(super) wants_room: bool,
-    /// All is as it should be, but perhaps not where it should be.
+    /// The service is in a steady state, although it may need rebalancing.
     pub(super) is_steady: bool,
-    pub(super) crowd: Crowd,
-    /// The rules of placement can not be read: no room would help.
+    pub(super) crowd: RebalanceNeed,
+    /// The placement rules cannot be parsed, so more capacity would not help.
     pub(super) is_unplaceable: bool,
     /// Tasks that other parts of the step start or stop.
     taken: usize,
@@ -50,12 +50,12 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Looks again at `at`, or before.
+    /// Schedules the service's next reconciliation for no later than `at`.
     pub(super) fn look_at(&mut self, at: Option<Millis>) {
         self.look_at = self.look_at.into_iter().chain(at).min();
     }
 
-    /// Says something that happened.
+    /// Emits a service event unconditionally.
     pub(super) fn emit(&mut self, message: String) {
         self.events.push(NewEvent {
             topic: None,
@@ -64,7 +64,7 @@ impl Plan {
         });
     }
 
-    /// Says something that goes on: once, until its cause changes.
+    /// Emits a service event about an ongoing condition, unless it repeats a recent event.
     pub(super) fn emit_about(
         &mut self,
         service_view: &ServiceView<'_>,
@@ -82,7 +82,7 @@ impl Plan {
         }
     }
 
-    /// How many more tasks this step takes.
+    /// How many more tasks this step may start or stop.
     pub(super) fn room(&self) -> usize {
         TASKS_PER_STEP.saturating_sub(self.taken + self.start.len() + self.stop.len())
     }
@@ -96,7 +96,7 @@ impl Plan {
         self.stop_for(member, messages::stop_reason(service_view, member))
     }
 
-    /// The same, for a reason of its own.
+    /// Stops a task with the given reason. Returns `false` if the step is full or already stops the task.
     pub(super) fn stop_for(&mut self, member: &Member<'_>, reason: String) -> bool {
         if self.room() == 0 {
             self.has_more = true;
@@ -108,12 +108,12 @@ impl Plan {
         self.stop.push(ServiceStop {
             task: member.task.id,
             reason,
-            is_failure: member.standing == TaskRole::Unhealthy,
+            is_failure: member.role == TaskRole::Unhealthy,
         });
         true
     }
 
-    /// The part of the step that another task set's moves are, in the room that is left.
+    /// Creates a partial plan for one task set or deployment, limited to the room left in this step.
     pub(super) fn part(&self) -> Self {
         Self {
             taken: self.start.len() + self.stop.len(),
@@ -126,7 +126,7 @@ impl Plan {
         self.events.clear();
     }
 
-    /// Takes a part in that is closed.
+    /// Merges a finished partial plan into this plan.
     pub(super) fn add(&mut self, part: Self) {
         self.start.extend(part.start);
         self.stop.extend(part.stop);
@@ -140,9 +140,10 @@ impl Plan {
         self.look_at(part.look_at);
     }
 
-    /// All is decided about what `service_view` shows: what moves is said, and what holds no more may be said again.
+    /// Finishes planning for `service_view`. Emits the events for started and stopped tasks, and clears resolved topics so that
+    /// their events may recur.
     pub(super) fn close(&mut self, service_view: &ServiceView<'_>) {
-        messages::moves(service_view, self);
+        messages::task_changes(service_view, self);
         let mine = service_view
             .service
             .said
@@ -174,7 +175,7 @@ impl Plan {
             .iter()
             .filter_map(|stop| service_view.state.task(&stop.task));
         let ends_lost = stopped.any(|task| task.lost_at.is_some());
-        let at_once = self.is_turning_back || self.has_more || self.recovers || ends_lost;
+        let at_once = self.needs_replanning || self.has_more || self.recovers || ends_lost;
         ServiceStep {
             key: service.key.clone(),
             seen_steps: service.steps,
@@ -227,13 +228,13 @@ impl Plan {
         }
     }
 
-    /// The steady state is announced again when the last time is long ago.
+    /// When the steady-state event is due to be repeated.
     fn repeat_at(&self, service_view: &ServiceView<'_>) -> Millis {
         let steady = |topic: Topic| topic == Topic::SteadyState;
-        let is_said_now = self.events.iter().any(|one| one.topic.is_some_and(steady));
+        let is_emitted_now = self.events.iter().any(|one| one.topic.is_some_and(steady));
         let mut said = service_view.service.said.iter();
         let before = said.find(|said| steady(said.topic) && said.of == service_view.set);
-        let last = before.filter(|_| !is_said_now);
+        let last = before.filter(|_| !is_emitted_now);
         last.map_or(service_view.now, |said| said.at)
             .plus_ms(REPEAT_EVENT_MS)
     }

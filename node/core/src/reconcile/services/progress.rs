@@ -1,4 +1,4 @@
-//! What becomes of a service's deployments: failed, rolled back, completed, retired; and of a service that was deleted.
+//! Decides when a deployment completes, fails, rolls back or is retired, and when a deleted service becomes INACTIVE.
 
 use super::plan::Plan;
 use super::view::{Member, ServiceView, TaskRole};
@@ -11,36 +11,37 @@ use crate::state::health::{healthy_at, steady_at};
 use crate::state::{Deployment, Pause, PauseStatus, Rollout, RolloutStatus, Topic};
 use crate::time::Millis;
 
-/// Each new task restarts the wait for alarms. It ends anyway once the oldest has been healthy this many times as long.
+/// Each new task restarts the bake time for alarms. The wait ends regardless once the oldest task has been healthy for this many
+/// bake times.
 const BAKES_MAX: u64 = 3;
 /// rolloutStateReason of a deployment that the circuit breaker ended.
 const TRIPPED: &str = "ECS deployment circuit breaker: task failed to start.";
-/// The same of one that a caller ended.
+/// The rolloutStateReason of a deployment that a caller stopped.
 const STOPPED: &str = "Stopped by StopServiceDeployment.";
 
-/// A service that was deleted: all its tasks end, then it is INACTIVE.
+/// Stops all tasks of a deleted service, and then makes the service INACTIVE.
 pub(super) fn end(service_view: &ServiceView<'_>, plan: &mut Plan) {
     if service_view.members.is_empty() {
         plan.turns.push(Transition::End);
         return;
     }
-    let live = |member: &&Member<'_>| member.standing != TaskRole::Ending;
+    let live = |member: &&Member<'_>| member.role != TaskRole::Ending;
     for member in service_view.members.iter().filter(live) {
         plan.stop(service_view, member);
     }
 }
 
-/// What becomes of the deployments before anything moves.
-pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
+/// Plans the deployments' state transitions. This runs before any task is started or stopped.
+pub(super) fn transitions(service_view: &ServiceView<'_>, plan: &mut Plan) {
     let Some(primary) = service_view.service.primary() else {
         return;
     };
     if let Some(why) = ends_early(service_view, primary) {
-        plan.is_turning_back = true;
+        plan.needs_replanning = true;
         roll_back(service_view, plan, primary, why);
         return;
     }
-    if pauses::holds(
+    if pauses::is_paused(
         service_view,
         plan,
         primary,
@@ -72,7 +73,7 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
     if !is_steady && !succeeds_early(service_view, primary) {
         return;
     }
-    if pauses::holds(service_view, plan, primary, &[Stage::PostScaleUp]) {
+    if pauses::is_paused(service_view, plan, primary, &[Stage::PostScaleUp]) {
         return;
     }
     if primary.rollout == Rollout::InProgress {
@@ -95,7 +96,8 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
     }
 }
 
-/// One task has to be healthy even at 0 %, or a revision that cannot start would become the target of rollbacks.
+/// Whether the deployment meets its early success criteria. One task must be healthy even at 0%, or a revision that cannot start
+/// would become the rollback target.
 fn succeeds_early(service_view: &ServiceView<'_>, primary: &Deployment) -> bool {
     let Some(criteria) = service_view
         .service
@@ -157,15 +159,15 @@ fn bakes(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment) 
     false
 }
 
-/// The same of one that was not continued at a lifecycle hook.
+/// The rolloutStateReason of a deployment that was not continued at a lifecycle hook.
 const HELD: &str = "A lifecycle hook was not continued.";
 
 /// Why a deployment ends before it is complete.
-enum Early {
-    /// The circuit breaker says so.
+enum EarlyEnd {
+    /// The circuit breaker tripped.
     Tripped,
-    /// A caller wants it to end, or to be rolled back.
-    Asked {
+    /// A caller requested a stop or a rollback.
+    Requested {
         is_rollback: bool,
     },
     /// A hook refused to continue, or timed out.
@@ -177,7 +179,7 @@ enum Early {
     Alarm(String),
 }
 
-fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Early> {
+fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<EarlyEnd> {
     if primary.rollout != Rollout::InProgress {
         return None;
     }
@@ -194,56 +196,56 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
     let mut pauses = record.into_iter().flat_map(|record| &record.pauses);
     if is_rollback && let Some(pause) = pauses.rfind(|one| is_held(one)) {
         return Some(if pause.runs.is_some() {
-            Early::HookFailed
+            EarlyEnd::HookFailed
         } else {
-            Early::Held
+            EarlyEnd::Held
         });
     }
     if is_rollback || status == Some(RolloutStatus::StopRequested) {
-        return Some(Early::Asked { is_rollback });
+        return Some(EarlyEnd::Requested { is_rollback });
     }
     if primary.traffic.is_some() && !traffic::is_routable(service_view.state, primary) {
-        return Some(Early::Unroutable);
+        return Some(EarlyEnd::Unroutable);
     }
     if let Some(name) = watched(service_view)
         .and_then(|alarms| alarms.fired_since(service_view.state.table(), primary.created_at))
     {
-        return Some(Early::Alarm(name.to_owned()));
+        return Some(EarlyEnd::Alarm(name.to_owned()));
     }
     let spec = &service_view.service.spec;
     let limit = spec.breaker.threshold.failures(spec.desired_count);
     (spec.breaker.enabled && service_view.service.failures(primary) >= limit)
-        .then_some(Early::Tripped)
+        .then_some(EarlyEnd::Tripped)
 }
 
-/// Back to the last completed deployment where there is one to go back to, else to a stop.
-fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment, why: Early) {
+/// Rolls back to the last completed deployment if a rollback is wanted and possible. Otherwise only marks the deployment as failed.
+fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment, why: EarlyEnd) {
     let service = service_view.service;
     let alarm_reason;
     let (reason, wants_rollback) = match why {
-        Early::Alarm(ref name) => {
+        EarlyEnd::Alarm(ref name) => {
             alarm_reason = DeploymentAlarms::failure_reason(name);
             (
                 alarm_reason.as_str(),
                 watched(service_view).is_some_and(|alarms| alarms.rollback),
             )
         }
-        Early::Tripped => (TRIPPED, service.spec.breaker.rollback),
-        Early::Asked { is_rollback } => (STOPPED, is_rollback),
-        Early::Held => (HELD, true),
-        Early::HookFailed => ("The task of a lifecycle hook failed.", true),
-        Early::Unroutable => (
+        EarlyEnd::Tripped => (TRIPPED, service.spec.breaker.rollback),
+        EarlyEnd::Requested { is_rollback } => (STOPPED, is_rollback),
+        EarlyEnd::Held => (HELD, true),
+        EarlyEnd::HookFailed => ("The task of a lifecycle hook failed.", true),
+        EarlyEnd::Unroutable => (
             "A target group or listener rule of the traffic shift is gone, or the rule does not forward.",
             true,
         ),
     };
     plan.emit(match why {
-        Early::Alarm(ref name) => messages::alarm_fired(service_view, primary.id, name),
-        Early::Tripped => messages::tripped(service_view, primary.id),
-        Early::Asked { .. } => messages::stopped_by_caller(service_view, primary.id),
-        Early::Held => messages::held(service_view, primary.id),
-        Early::HookFailed => messages::hook_failed(service_view, primary.id),
-        Early::Unroutable => messages::unroutable(service_view, primary.id),
+        EarlyEnd::Alarm(ref name) => messages::alarm_fired(service_view, primary.id, name),
+        EarlyEnd::Tripped => messages::tripped(service_view, primary.id),
+        EarlyEnd::Requested { .. } => messages::stopped_by_caller(service_view, primary.id),
+        EarlyEnd::Held => messages::held(service_view, primary.id),
+        EarlyEnd::HookFailed => messages::hook_failed(service_view, primary.id),
+        EarlyEnd::Unroutable => messages::unroutable(service_view, primary.id),
     });
     // A traffic shift cannot stay halfway.
     let wants_rollback = wants_rollback || primary.traffic.is_some();
@@ -264,27 +266,27 @@ fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
         None => plan.turns.push(Transition::Fail {
             deployment: primary.id,
             reason: reason.to_owned(),
-            tripped: matches!(why, Early::Tripped),
+            tripped: matches!(why, EarlyEnd::Tripped),
         }),
     }
 }
 
-fn back_reason(why: &Early, to: DeploymentId) -> String {
+fn back_reason(why: &EarlyEnd, to: DeploymentId) -> String {
     match why {
-        Early::Tripped => {
+        EarlyEnd::Tripped => {
             format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
         }
-        Early::Asked { .. }
-        | Early::Held
-        | Early::HookFailed
-        | Early::Unroutable
-        | Early::Alarm(_) => {
+        EarlyEnd::Requested { .. }
+        | EarlyEnd::Held
+        | EarlyEnd::HookFailed
+        | EarlyEnd::Unroutable
+        | EarlyEnd::Alarm(_) => {
             format!("Rolling back to deploymentId {to}.")
         }
     }
 }
 
-/// A task that has been healthy for a while, and not only before the last failure, ends a row of failures.
+/// Resets a deployment's consecutive failures once a task has become steadily healthy after the last failure.
 pub(super) fn recover(service_view: &ServiceView<'_>, plan: &mut Plan) {
     for deployment in &service_view.service.deployments {
         let Some(failed_at) = deployment

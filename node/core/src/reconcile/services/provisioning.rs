@@ -1,5 +1,6 @@
-//! Tasks that a service needs while its capacity provider is full. They wait in PROVISIONING, so that whatever adds machines sees the demand. No
-//! decision counts them: the service keeps placing what it lacks, and a placed task takes the id of one that waited.
+//! Maintains a service's waiting tasks while its capacity provider is full. They appear as PROVISIONING, so that an autoscaler
+//! sees the demand. The scheduler does not count them: it keeps trying to place the missing tasks, and each placed task takes
+//! over a waiting task's id.
 
 use quorate_bugs::{Bug, is_seeded};
 
@@ -16,11 +17,11 @@ use crate::state::{WAITING_MAX, WaitingTask};
 pub(super) struct Unplaced {
     /// Tasks that the service's bounds would let it start.
     pub(super) count: u64,
-    /// Those of them for which providers have no room; `None` if placement was not asked.
+    /// The number of these tasks that each provider lacks capacity for. `None` if placement did not run.
     pub(super) short: Option<Vec<(ProviderName, usize)>>,
 }
 
-/// Gives placed tasks of the deployment the ids of those that wait for such places.
+/// Gives each placed task the ids of a waiting task with the same deployment and provider, if there is one.
 pub(super) fn claim(
     service_view: &ServiceView<'_>,
     deployment: DeploymentId,
@@ -30,12 +31,13 @@ pub(super) fn claim(
     for task in placed {
         let is_for = |one: &&WaitingTask| Some(&one.new.wish.provider) == task.provider.as_ref();
         if let Some(place) = waiting.iter().position(is_for) {
-            waiting.remove(place).new.lend_ids(task);
+            waiting.remove(place).new.copy_ids_to(task);
         }
     }
 }
 
-/// Lets as many tasks wait as are short now: those that wait already, else new ones. The others are stopped.
+/// Makes the number of waiting tasks match the current shortfall. It keeps existing waiting tasks first, creates more if needed,
+/// and stops the excess.
 pub(super) fn settle(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let Unplaced { count, mut short } = std::mem::take(&mut plan.unplaced);
     let starter = service_view.starter();
@@ -67,7 +69,7 @@ pub(super) fn settle(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut
     plan.stop.extend(over);
 }
 
-/// Whether the task's provider lacks room for one more, in which case it is counted. True for all if no provider was checked.
+/// Whether the task's provider still has a shortfall. If so, the task is subtracted from it. Always true if placement did not run.
 fn is_short(short: Option<&mut [(ProviderName, usize)]>, task: &WaitingTask) -> bool {
     let Some(short) = short else {
         return true;
@@ -80,7 +82,7 @@ fn is_short(short: Option<&mut [(ProviderName, usize)]>, task: &WaitingTask) -> 
     })
 }
 
-/// Those of what is looked at that wait, of one deployment or of all.
+/// The waiting tasks of the viewed service or task set, optionally limited to one deployment.
 fn waiting<'a>(
     service_view: &ServiceView<'a>,
     deployment: Option<DeploymentId>,

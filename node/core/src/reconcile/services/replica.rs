@@ -1,7 +1,7 @@
-//! A REPLICA service, or a task set: as many tasks as its author wants.
+//! Keeps a REPLICA service or a task set at its desired count.
 //!
-//! Replacements are started before anything is stopped, as far as the maximum and the instances allow. What is to be replaced is
-//! stopped when a healthy replacement is there; before that only to make room, and then never below the minimum.
+//! Replacements start before any task is stopped, as far as `maximumPercent` and capacity allow. An old task is stopped once a
+//! replacement is healthy. It is stopped earlier only to make room, and never if that would violate `minimumHealthyPercent`.
 
 use super::order;
 use super::plan::Plan;
@@ -14,21 +14,21 @@ use crate::time::Millis;
 /// How often a service checks whether an unhealthy task is still in doubt.
 const DOUBT_POLL_MS: u64 = 15_000;
 
-pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
+pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let staying = service_view.staying().count() as u64;
     let missing = service_view.desired.saturating_sub(staying);
     let started = start(service_view, plan, missing, mint);
-    // A task that did not fit into the step does not lack capacity, nor does one that no capacity would help.
+    // Tasks do not count as lacking capacity if they merely exceed the step's size, or if no capacity would help.
     let is_short = !plan.has_more && !plan.is_unplaceable;
     let short = if is_short { missing - started } else { 0 };
     let surplus = staying.saturating_sub(service_view.desired);
     let mut healthy = service_view.healthy_count();
-    let surplus = balance::go_on(service_view, plan, surplus, &mut healthy);
+    let surplus = balance::advance_move(service_view, plan, surplus, &mut healthy);
     let too_many = order::first(service_view, service_view.staying(), surplus);
     stop(service_view, plan, too_many, &mut healthy);
     replace(service_view, plan, short, &mut healthy, |_| false);
     report_if_blocked(service_view, plan, short, surplus);
-    plan.look_at(service_view.next_turn());
+    plan.look_at(service_view.next_health_change());
     balance::begin(service_view, plan, mint);
 }
 
@@ -77,12 +77,12 @@ pub(super) fn is_throttled(
             messages::impaired(service_view),
         );
     }
-    let at = gap_end(service_view, deployment);
+    let at = backoff_end(service_view, deployment);
     plan.look_at(at);
     at.is_some()
 }
 
-/// Stops those of `members` whose end the minimum allows.
+/// Stops as many of `members` as the minimum healthy count allows.
 pub(super) fn stop(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -98,8 +98,8 @@ pub(super) fn stop(
     }
 }
 
-/// Stops the tasks to be replaced: at once those that do not run yet, the rest as their replacements become healthy, or to make room for `short`
-/// tasks that could not be started. Tasks for which `stays` holds are kept for now.
+/// Stops the tasks that need replacing. Tasks that are not running yet stop immediately. The rest stop as their replacements
+/// become healthy, or to make room for `short` tasks that could not be started. Tasks that match `stays` are kept for now.
 pub(super) fn replace(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -109,7 +109,7 @@ pub(super) fn replace(
 ) {
     let leaving = || service_view.leaving().filter(|one| !stays(one.task));
     let may_run = |one: &&Member<'_>| one.is_running() || one.is_lost();
-    let waiting = leaving().filter(|one| !may_run(one) && one.standing != TaskRole::Unhealthy);
+    let waiting = leaving().filter(|one| !may_run(one) && one.role != TaskRole::Unhealthy);
     stop(
         service_view,
         plan,
@@ -129,12 +129,12 @@ pub(super) fn replace(
     let Some(starter) = service_view.starter() else {
         return;
     };
-    // Making room for tasks that may not be started yet would only take some away.
-    let gap_end = gap_end(service_view, starter);
+    // During a backoff no replacement can start, so making room would only reduce the number of running tasks.
+    let backoff_end = backoff_end(service_view, starter);
     if short > 0 {
-        plan.look_at(gap_end);
+        plan.look_at(backoff_end);
     }
-    if gap_end.is_none() {
+    if backoff_end.is_none() {
         let freed = service_view.ending_count() + plan.stop.len() as u64;
         let (doubtful, more): (Vec<_>, Vec<_>) =
             running().partition(|one| service_view.is_in_doubt(one));
@@ -145,25 +145,26 @@ pub(super) fn replace(
             .into_iter()
             .filter(|one| !plan.is_stopping(&one.task.id));
         let mut more = order::first(service_view, more, short.saturating_sub(freed));
-        let mut sick_left = sick_spare(service_view, plan, *healthy);
+        let mut unhealthy_left = unhealthy_allowance(service_view, plan, *healthy);
         more.retain(|one| {
-            let is_sick = one.standing == TaskRole::Unhealthy;
-            let goes = !is_sick || sick_left > 0;
-            sick_left = sick_left.saturating_sub(u64::from(is_sick));
+            let is_unhealthy = one.role == TaskRole::Unhealthy;
+            let goes = !is_unhealthy || unhealthy_left > 0;
+            unhealthy_left = unhealthy_left.saturating_sub(u64::from(is_unhealthy));
             goes
         });
         stop(service_view, plan, more, healthy);
     }
 }
 
-/// How many tasks that fail their checks may be stopped before their replacements are there. Where all fail at once, it may be for
-/// something that none can help, and they still serve: so here they count towards the minimum, but one at a time may always go (ECS).
-fn sick_spare(service_view: &ServiceView<'_>, plan: &Plan, healthy: u64) -> u64 {
-    let sick = service_view
+/// How many unhealthy tasks may be stopped before their replacements exist. If all tasks fail their checks at once, the cause may
+/// be external and they may still serve. They therefore count towards the minimum here. As in ECS, one task at a time may always
+/// be stopped.
+fn unhealthy_allowance(service_view: &ServiceView<'_>, plan: &Plan, healthy: u64) -> u64 {
+    let unhealthy = service_view
         .members
         .iter()
-        .filter(|one| one.standing == TaskRole::Unhealthy && !plan.is_stopping(&one.task.id));
-    let serving = healthy + sick.count() as u64;
+        .filter(|one| one.role == TaskRole::Unhealthy && !plan.is_stopping(&one.task.id));
+    let serving = healthy + unhealthy.count() as u64;
     let is_one_under_way = service_view.ending_count() > 0
         || !plan.stop.is_empty()
         || !plan.start.is_empty()
@@ -172,12 +173,12 @@ fn sick_spare(service_view: &ServiceView<'_>, plan: &Plan, healthy: u64) -> u64 
     spare.max(u64::from(!is_one_under_way))
 }
 
-/// Until when the deployment's next tasks have to wait, because others failed.
-fn gap_end(service_view: &ServiceView<'_>, deployment: &Deployment) -> Option<Millis> {
+/// The end of the deployment's launch backoff, if a backoff is in effect.
+fn backoff_end(service_view: &ServiceView<'_>, deployment: &Deployment) -> Option<Millis> {
     throttle::may_start_at(deployment, service_view.desired).filter(|at| *at > service_view.now)
 }
 
-/// Says so when tasks should move and none can, or when some are missing and none will be started.
+/// Emits an event if tasks need to start or stop but none can, or if missing tasks will not be started.
 pub(super) fn report_if_blocked(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -223,12 +224,12 @@ pub(super) fn report_if_blocked(
         );
     }
     let moves = !plan.start.is_empty() || !plan.stop.is_empty() || service_view.ending_count() > 0;
-    let is_told = plan.wants_room || plan.is_unplaceable || in_doubt.is_some();
-    let has_hope = is_told || service_view.staying().any(|one| !one.is_healthy);
+    let is_reported = plan.wants_room || plan.is_unplaceable || in_doubt.is_some();
+    let may_progress = is_reported || service_view.staying().any(|one| !one.is_healthy);
     let starter = service_view.starter();
-    let may_start = starter.is_some_and(|one| gap_end(service_view, one).is_none());
+    let may_start = starter.is_some_and(|one| backoff_end(service_view, one).is_none());
     let is_going = service_view.current().is_some_and(Deployment::is_draining);
-    if moves || has_hope || !(may_start || is_going) || short + leaving + surplus == 0 {
+    if moves || may_progress || !(may_start || is_going) || short + leaving + surplus == 0 {
         return;
     }
     let message = if until.is_some() {

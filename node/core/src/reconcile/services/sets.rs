@@ -1,6 +1,6 @@
-//! A service under an EXTERNAL controller: each of its task sets is kept at its count as if it were a service of its own, with the
-//! percentages of that count as its bounds. What is deployed, and how much of it, its caller decides: nothing is completed, failed or
-//! rolled back here.
+//! Schedules a service that has an EXTERNAL controller. Each task set is kept at its own count like a separate service, and the
+//! minimum and maximum percentages apply to that count. The external controller decides what to deploy, so nothing is completed,
+//! failed or rolled back here.
 
 use super::plan::Plan;
 use super::view::ServiceView;
@@ -9,8 +9,8 @@ use crate::command::Transition;
 use crate::mint::IdGenerator;
 use crate::state::{Deployment, Stability, TaskSet, Topic};
 
-/// The plan for all task sets. A step starts tasks of one set only; the others are placed in the next, on the remaining capacity.
-pub(super) fn keep(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
+/// Plans all task sets. A step starts tasks of only one set. Later steps place the other sets' tasks on the remaining capacity.
+pub(super) fn plan_sets(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     for (one, set) in service_view.service.task_sets() {
         if plan.has_more || !plan.start.is_empty() {
             plan.has_more = true;
@@ -18,14 +18,14 @@ pub(super) fn keep(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut I
         }
         let service_view = service_view.of_set(one, set);
         let mut part = plan.part();
-        keep_one(&service_view, (one, set), &mut part, mint);
+        plan_set(&service_view, (one, set), &mut part, mint);
         part.close(&service_view);
         provisioning::settle(&service_view, &mut part, mint);
         plan.add(part);
     }
 }
 
-fn keep_one(
+fn plan_set(
     service_view: &ServiceView<'_>,
     (one, set): (&Deployment, &TaskSet),
     part: &mut Plan,
@@ -50,5 +50,5 @@ fn keep_one(
         let set = one.id;
         part.turns.push(Transition::Stabilize { set, stability });
     }
-    replica::moves(service_view, part, mint);
+    replica::plan_tasks(service_view, part, mint);
 }

@@ -11,17 +11,17 @@ use super::view::{Member, ServiceView};
 use crate::documents::ServiceSpec;
 use crate::ids::InstanceId;
 use crate::placement::{Over, Strategy, ZONE};
-use crate::state::{Crowd, Instance};
+use crate::state::{Instance, RebalanceNeed};
 
 /// Where a task is, on one level.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place<'a> {
     Instance(InstanceId),
-    /// Of an attribute.
+    /// A value of the level's attribute.
     Value(&'a str),
 }
 
-/// One thing that is spread over, and how many tasks are in each place of it.
+/// One dimension of the spread, such as the zone, with the task count of each place in it.
 struct Level<'a> {
     over: Over,
     counts: BTreeMap<Place<'a>, u64>,
@@ -67,8 +67,8 @@ impl<'a> Spread<'a> {
         )
     }
 
-    /// The candidates for a move, the most crowded first: of those that share every level but their instance, the youngest on the fullest instance.
-    /// If that one has no better place, none of the others has.
+    /// The candidates for a move, most crowded first. Among tasks that differ only in their instance, the only candidate is the
+    /// youngest task on the fullest instance. If that task has no better place, the other tasks have none either.
     pub(super) fn candidates<'m>(&self, service_view: &'m ServiceView<'a>) -> Vec<&'m Member<'a>> {
         let free = service_view.members.iter().filter(|one| !one.is_protected);
         let ranked = free.filter_map(|one| {
@@ -108,24 +108,24 @@ impl<'a> Spread<'a> {
         orders.find(|order| *order != Ordering::Equal) == Some(Ordering::Less)
     }
 
-    /// What would help, if nothing that is there does.
-    pub(super) fn crowd(&self, service_view: &ServiceView<'_>) -> Crowd {
+    /// The kind of new instance that would improve the spread, when no existing instance does.
+    pub(super) fn crowd(&self, service_view: &ServiceView<'_>) -> RebalanceNeed {
         let crowds = self.0.iter().map(|level| {
             let most = level.counts.values().copied().max().unwrap_or(0);
             let is_zone = level.over == Over::Attribute(ZONE.to_owned());
             if most < 2 {
-                Crowd::None
+                RebalanceNeed::None
             } else if is_zone && most < least_in_a_zone(service_view, level) + 2 {
-                Crowd::Zone
+                RebalanceNeed::Zone
             } else {
-                Crowd::Instance
+                RebalanceNeed::Instance
             }
         });
         crowds.max().unwrap_or_default()
     }
 }
 
-/// The fewest tasks in a zone that has an instance which takes any.
+/// The lowest task count among the zones that have an instance that accepts tasks.
 fn least_in_a_zone(service_view: &ServiceView<'_>, level: &Level<'_>) -> u64 {
     let placement_index = service_view.state.placement_index(
         &service_view

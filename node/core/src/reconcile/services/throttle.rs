@@ -1,14 +1,15 @@
-//! How long a service waits before it starts tasks again that did not start, or did not stay healthy for a while.
+//! The launch backoff of a service whose tasks fail to start or do not stay healthy.
 //!
-//! ECS publishes only that the gaps grow up to 27 minutes. Ours: failures in a row are counted in rounds of the desired count, and
-//! the gap doubles each round from ten seconds on. A task that stays healthy, or a new deployment, ends it.
+//! ECS documents only that the delay grows to 27 minutes. Quorate counts consecutive failures in rounds, where a round is the
+//! desired count. The delay starts at ten seconds and doubles with each round. A task that stays healthy, or a new deployment,
+//! resets it.
 
 use crate::state::Deployment;
 use crate::time::Millis;
 
-/// The first gap.
+/// The first delay.
 const FIRST_MS: u64 = 10_000;
-/// The longest gap: ECS's 27 minutes.
+/// The longest delay: ECS's 27 minutes.
 const LONGEST_MS: u64 = 27 * 60 * 1000;
 /// From this round on, a service event is emitted.
 const REPORTED_ROUND: u64 = 3;
@@ -18,8 +19,8 @@ fn rounds(deployment: &Deployment, desired: u64) -> u64 {
     deployment.failed_in_row.div_ceil(desired.max(1))
 }
 
-/// The gap after so many rounds: 0, 10 s, 20 s, 40 s ... 27 min.
-fn gap_ms(rounds: u64) -> u64 {
+/// The delay after `rounds` failed rounds: 0, 10 s, 20 s, 40 s ... 27 min.
+fn backoff_ms(rounds: u64) -> u64 {
     match rounds {
         0 => 0,
         _ => quorate_resources::backoff::Backoff::new(FIRST_MS, LONGEST_MS).pause_ms(rounds - 1),
@@ -28,24 +29,24 @@ fn gap_ms(rounds: u64) -> u64 {
 
 /// When the deployment may start tasks again, if it has failed.
 pub(super) fn may_start_at(deployment: &Deployment, desired: u64) -> Option<Millis> {
-    let gap_ms = gap_ms(rounds(deployment, desired));
-    deployment.failed_at.map(|at| at.plus_ms(gap_ms))
+    let backoff_ms = backoff_ms(rounds(deployment, desired));
+    deployment.failed_at.map(|at| at.plus_ms(backoff_ms))
 }
 
-/// Whether it has failed so often that people are to know.
+/// Whether the deployment has failed often enough to warrant a service event.
 pub(super) fn is_impaired(deployment: &Deployment, desired: u64) -> bool {
     rounds(deployment, desired) >= REPORTED_ROUND
 }
 
 #[cfg(test)]
 mod tests {
-    use super::gap_ms;
+    use super::backoff_ms;
 
     #[test]
     fn gaps_double_up_to_27_minutes() {
-        let seconds: Vec<u64> = (0..11).map(|rounds| gap_ms(rounds) / 1000).collect();
+        let seconds: Vec<u64> = (0..11).map(|rounds| backoff_ms(rounds) / 1000).collect();
         let steps = [0, 10, 20, 40, 80, 160, 320, 640, 1280, 1620, 1620];
         assert_eq!(seconds, steps);
-        assert_eq!(gap_ms(u64::MAX), 1_620_000);
+        assert_eq!(backoff_ms(u64::MAX), 1_620_000);
     }
 }

@@ -1,4 +1,5 @@
-//! A deployment that shifts traffic: blue and green are both kept at the desired count while green goes through its steps.
+//! Schedules deployments that shift traffic. The old deployment (blue) and the new deployment (green) are both kept at the
+//! desired count while the shift proceeds.
 
 use super::plan::Plan;
 use super::view::{ServiceView, TaskRole};
@@ -8,7 +9,7 @@ use crate::command::Transition;
 use crate::mint::IdGenerator;
 use crate::state::{Deployment, State};
 
-/// The tasks of green alone, once it may have any.
+/// A view of only green's tasks, once green may start tasks.
 pub(super) fn green<'a>(service_view: &ServiceView<'a>) -> Option<(ServiceView<'a>, Traffic)> {
     let (green, traffic) = service_view.service.green()?;
     service_view.lead.filter(|lead| lead.id == green.id)?;
@@ -42,7 +43,7 @@ pub(super) fn advance(service_view: &ServiceView<'_>, plan: &mut Plan, primary: 
         return;
     };
     if let ShiftStep::Hooks(stage) = step
-        && pauses::holds(service_view, plan, primary, &[stage])
+        && pauses::is_paused(service_view, plan, primary, &[stage])
     {
         return;
     }
@@ -51,7 +52,7 @@ pub(super) fn advance(service_view: &ServiceView<'_>, plan: &mut Plan, primary: 
         return plan.look_at(Some(due));
     }
     // Tasks of an abandoned deployment are in green's target group, and would get its traffic.
-    let is_shared = abandoned(service_view).any(|one| one.standing != TaskRole::Ending);
+    let is_shared = abandoned(service_view).any(|one| one.role != TaskRole::Ending);
     if is_shared || (green.staying().filter(|one| one.is_healthy).count() as u64) < green.desired {
         return;
     }
@@ -60,20 +61,20 @@ pub(super) fn advance(service_view: &ServiceView<'_>, plan: &mut Plan, primary: 
         deployment: primary.id,
         position,
     });
-    plan.is_turning_back = true;
+    plan.needs_replanning = true;
     if let Some(ShiftStep::Shift(share)) = steps.step(position) {
         plan.emit(messages::shifted(service_view, primary.id, share));
     }
 }
 
 /// Starts and stops tasks of green, and replaces those that blue loses.
-pub(super) fn moves(
+pub(super) fn plan_tasks(
     service_view: &ServiceView<'_>,
     (green, traffic): &(ServiceView<'_>, Traffic),
     plan: &mut Plan,
     mint: &mut IdGenerator,
 ) {
-    replica::moves(green, plan, mint);
+    replica::plan_tasks(green, plan, mint);
     let service = service_view.service;
     let mut serving = service
         .deployments
@@ -87,20 +88,20 @@ pub(super) fn moves(
         return;
     };
     if !plan.start.is_empty() {
-        // Blue's tasks are placed in the room that these leave.
+        // Blue's tasks are placed in the next step, on the capacity that green's tasks leave.
         plan.has_more = true;
         return;
     }
     let mut part = plan.part();
-    replica::moves(&service_view.of_deployment(blue), &mut part, mint);
+    replica::plan_tasks(&service_view.of_deployment(blue), &mut part, mint);
     part.discard_events();
     plan.add(part);
 }
 
-/// Stops the tasks of deployments that get no traffic any more; whether there were any.
+/// Stops the tasks of deployments that no longer get traffic. Returns whether it stopped any.
 pub(super) fn stop_abandoned(service_view: &ServiceView<'_>, plan: &mut Plan) -> bool {
     let mut is_any = false;
-    for member in abandoned(service_view).filter(|one| one.standing != TaskRole::Ending) {
+    for member in abandoned(service_view).filter(|one| one.role != TaskRole::Ending) {
         if member.is_protected {
             plan.look_at(member.task.protected_until);
         } else {
@@ -111,7 +112,8 @@ pub(super) fn stop_abandoned(service_view: &ServiceView<'_>, plan: &mut Plan) ->
     is_any
 }
 
-/// Also the blue of the shift before, whose last tasks are in the target groups that green now uses.
+/// Whether a deployment gets no more traffic. This includes the previous shift's blue, whose remaining tasks are in the target
+/// groups that green now uses.
 fn is_abandoned(service_view: &ServiceView<'_>, one: &Deployment) -> bool {
     let side = |id| {
         service_view

@@ -16,7 +16,7 @@ use crate::state::{
 };
 use crate::time::Millis;
 
-/// An agent reports its tasks right after it has registered. One that does not holds its services up for this long at most.
+/// The longest that a service waits for a reconnected agent's first report, which normally follows its registration immediately.
 const FIRST_REPORT_MS: u64 = 10_000;
 /// How long after its instance's return a task may take to pass its targets' checks again: five checks at ELB's default interval, and one more.
 const RECHECK_MS: u64 = 180_000;
@@ -24,11 +24,11 @@ const RECHECK_MS: u64 = 180_000;
 /// A live task's role in its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TaskRole {
-    /// One of those that are wanted.
+    /// The task is up to date and needs no replacement.
     Staying,
-    /// Of a deployment that is being replaced.
+    /// The task belongs to a deployment that is being replaced.
     Outdated,
-    /// On an instance that takes no more tasks.
+    /// The task's instance accepts no more tasks.
     Draining,
     /// It failed its health checks.
     Unhealthy,
@@ -41,22 +41,22 @@ pub(super) enum TaskRole {
 /// A live task of the service.
 pub(super) struct Member<'a> {
     pub(super) task: &'a Task,
-    pub(super) standing: TaskRole,
+    pub(super) role: TaskRole,
     pub(super) is_healthy: bool,
     pub(super) is_protected: bool,
 }
 
 impl Member<'_> {
-    /// It is to be replaced.
+    /// Whether the task needs to be replaced.
     pub(super) fn is_leaving(&self) -> bool {
-        match self.standing {
+        match self.role {
             TaskRole::Outdated | TaskRole::Draining | TaskRole::Unhealthy | TaskRole::Lost => true,
             TaskRole::Staying | TaskRole::Ending => false,
         }
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.standing == TaskRole::Lost
+        self.role == TaskRole::Lost
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -75,13 +75,13 @@ pub(super) struct ServiceView<'a> {
     pub(super) service: &'a Service,
     pub(super) policy: &'a Policy,
     pub(super) now: Millis,
-    /// The task set that is looked at; `None`: the service as a whole.
+    /// The task set that this view covers, or `None` for the whole service.
     pub(super) set: Option<DeploymentId>,
-    /// How many tasks are wanted of what is looked at.
+    /// The desired count of the service or task set.
     pub(super) desired: u64,
-    /// The deployment that tasks should be of: PRIMARY, or the one before while PRIMARY waits for its first task.
+    /// The deployment that tasks should belong to: PRIMARY, or the last completed deployment while a hook blocks PRIMARY's first task.
     pub(super) lead: Option<&'a Deployment>,
-    /// By id of their tasks.
+    /// The live tasks, ordered by id.
     pub(super) members: Vec<Member<'a>>,
 }
 
@@ -109,8 +109,7 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// One of the service's task sets: its tasks alone, and as many as are wanted of it. Nothing protects tasks of one that was deleted
-    /// by force.
+    /// A view of one task set's tasks and desired count. Task protection is ignored if the set was deleted by force.
     pub(super) fn of_set(&self, one: &'a Deployment, set: &TaskSet) -> Self {
         let mut view = self.of_deployment(one);
         (view.set, view.desired) = (Some(one.id), self.service.wanted_of(set));
@@ -133,18 +132,18 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// What should move, by the service's kind.
-    pub(super) fn moves(&self, plan: &mut Plan, mint: &mut IdGenerator) {
+    /// Plans task starts and stops according to the scheduling strategy.
+    pub(super) fn plan_tasks(&self, plan: &mut Plan, mint: &mut IdGenerator) {
         match self.service.spec.scheduling {
-            Scheduling::Replica => replica::moves(self, plan, mint),
-            Scheduling::Daemon => daemon::moves(self, plan, mint),
+            Scheduling::Replica => replica::plan_tasks(self, plan, mint),
+            Scheduling::Daemon => daemon::plan_tasks(self, plan, mint),
         }
     }
 
     pub(super) fn staying(&self) -> impl Iterator<Item = &Member<'a>> {
         self.members
             .iter()
-            .filter(|member| member.standing == TaskRole::Staying)
+            .filter(|member| member.role == TaskRole::Staying)
     }
 
     pub(super) fn leaving(&self) -> impl Iterator<Item = &Member<'a>> {
@@ -167,8 +166,8 @@ impl<'a> ServiceView<'a> {
         })
     }
 
-    /// Whether the task may be fine although it is to be replaced: it is lost, or it fails only its targets' checks, because its instance is or
-    /// just was out of reach. Such a task is not stopped to make room.
+    /// Whether a task that is marked for replacement may in fact be healthy. That is so if it is lost, or if it fails only target
+    /// health checks because its instance is or recently was unreachable. Such a task is not stopped to make room.
     pub(super) fn is_in_doubt(&self, member: &Member<'_>) -> bool {
         let (task, instance) = (member.task, self.state.instance(&member.task.instance));
         let was_cut_off = |(_, target): (&str, &TargetHealth)| {
@@ -178,13 +177,13 @@ impl<'a> ServiceView<'a> {
             })
         };
         member.is_lost()
-            || member.standing == TaskRole::Unhealthy
+            || member.role == TaskRole::Unhealthy
                 && task.health() != Health::Unhealthy
                 && task.unhealthy_target().is_some_and(was_cut_off)
     }
 
     pub(super) fn ending_count(&self) -> u64 {
-        let ending = |member: &&Member<'_>| member.standing == TaskRole::Ending;
+        let ending = |member: &&Member<'_>| member.role == TaskRole::Ending;
         self.members.iter().filter(ending).count() as u64
     }
 
@@ -198,21 +197,21 @@ impl<'a> ServiceView<'a> {
             .filter(|lead| lead.rollout != Rollout::Failed && !lead.is_draining())
     }
 
-    /// The deployment that tasks should be of, if it has failed: it starts none.
+    /// The lead deployment, if it has failed and therefore starts no tasks.
     pub(super) fn failed(&self) -> Option<&'a Deployment> {
         self.lead.filter(|lead| lead.rollout == Rollout::Failed)
     }
 
-    /// Whether fewer tasks than wanted are well where they are, of whichever deployment.
+    /// Whether fewer than the desired number of tasks are staying or merely outdated.
     pub(super) fn lacks_tasks(&self) -> bool {
-        let stay = self.members.iter().filter(|member| match member.standing {
+        let stay = self.members.iter().filter(|member| match member.role {
             TaskRole::Staying | TaskRole::Outdated => true,
             TaskRole::Draining | TaskRole::Unhealthy | TaskRole::Lost | TaskRole::Ending => false,
         });
         (stay.count() as u64) < self.desired
     }
 
-    /// What failures are counted of: PRIMARY, or the task set.
+    /// The deployment whose failures count: PRIMARY, or the viewed task set.
     pub(super) fn current(&self) -> Option<&'a Deployment> {
         match self.set {
             Some(id) => self.service.deployment(id),
@@ -244,17 +243,17 @@ impl<'a> ServiceView<'a> {
         definition.is_some_and(|one| !one.spec.sticky_volumes.is_empty())
     }
 
-    /// Whether all tasks are wanted ones, healthy, and as many as wanted.
+    /// Whether there are exactly the desired number of tasks, and all are staying and healthy.
     pub(super) fn is_steady(&self) -> bool {
         let all_well = self
             .members
             .iter()
-            .all(|member| member.standing == TaskRole::Staying && member.is_healthy);
+            .all(|member| member.role == TaskRole::Staying && member.is_healthy);
         all_well && self.members.len() as u64 == self.desired
     }
 
     /// When the next task becomes healthy, or has to be replaced for its health, if nothing happens to it.
-    pub(super) fn next_turn(&self) -> Option<Millis> {
+    pub(super) fn next_health_change(&self) -> Option<Millis> {
         let waiting = self.members.iter().filter(|member| !member.is_healthy);
         let turns = waiting.flat_map(|member| {
             let unhealthy_at = unhealthy_at(member.task, self.service.spec.grace_ms);
@@ -273,13 +272,13 @@ fn member<'a>(
 ) -> Member<'a> {
     Member {
         task,
-        standing: standing(state, service, primary, task, now),
+        role: role(state, service, primary, task, now),
         is_healthy: is_healthy(task, now) || is_seeded(Bug::HealthyFromStart),
         is_protected: task.is_protected(now) && task.lost_at.is_none(),
     }
 }
 
-fn standing(
+fn role(
     state: &State,
     service: &Service,
     primary: Option<DeploymentId>,

@@ -1,23 +1,23 @@
-//! A judge of placements that is dumber than the engine: it walks through all tasks each time and trusts no sum or index.
+//! A naive reference model of placement. It scans all tasks for every decision, and relies on no stored sum or index.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use quorate_core::placement::{
-    Constraint, GROUP, Measure, Need, Over, PROVIDER, Placement, Strategy, lot,
+    Constraint, GROUP, Measure, Need, Over, PROVIDER, Placement, Strategy, random_score,
 };
 use quorate_core::state::{HostPort, Instance, InstanceStatus, Task, TaskStatus};
 use quorate_core::{Problem, State};
 
-use super::wish::Said;
+use super::random_rules::Expr;
 
-/// A problem, and its expression as the judge reads it.
+/// A placement problem, with its `memberOf` expression as a tree that the model can evaluate.
 pub(crate) struct Case<'a> {
     pub(crate) problem: &'a Problem<'a>,
-    pub(crate) said: Option<&'a Said>,
+    pub(crate) expr: Option<&'a Expr>,
 }
 
-/// What is on an instance: the state's tasks, and those the plan has put there before.
+/// The load on an instance, from the state's tasks and the plan's earlier placements.
 struct Load {
     cpu_units: u64,
     memory_mib: u64,
@@ -87,7 +87,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
     } = problem.need;
     let load = load(problem, instance, earlier);
     let has = &instance.registered;
-    // More is held than there is: nothing may be added, however little it asks for.
+    // An overcommitted instance accepts no task, however small.
     let held = load.cpu_units <= has.cpu_units
         && load.memory_mib <= has.memory_mib
         && load.gpus <= has.gpus;
@@ -112,8 +112,8 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
     });
     let mate = (load.planned > 0).then_some(problem.group);
     let is_member = case
-        .said
-        .is_none_or(|said| said.holds(problem.state, instance, mate));
+        .expr
+        .is_none_or(|expr| expr.holds(problem.state, instance, mate));
     let chosen: Vec<u64> = problem
         .rules
         .strategies
@@ -125,7 +125,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
             }
             Strategy::Binpack(Measure::Cpu) => has.cpu_units.saturating_sub(load.cpu_units),
             Strategy::Binpack(Measure::Memory) => has.memory_mib.saturating_sub(load.memory_mib),
-            Strategy::Random => lot(problem.seed, instance.id, load.planned as u32),
+            Strategy::Random => random_score(problem.seed, instance.id, load.planned as u32),
         })
         .collect();
     let mut taken = load.ports;
@@ -165,7 +165,8 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
     })
 }
 
-/// Whether an instance is a provider's: as it is marked; where it is not, it is FARGATE's. The world's provider `one` has group `two`.
+/// Whether an instance belongs to a provider by its attributes. An unassigned instance belongs to FARGATE. The test provider
+/// `one` has the Auto Scaling group `two`.
 pub(crate) fn is_of(provider: &str, instance: &Instance) -> bool {
     let mark = |name| value(instance, name).filter(|value| !value.is_empty());
     match (mark(PROVIDER), mark(GROUP)) {
@@ -184,7 +185,7 @@ fn value<'a>(instance: &'a Instance, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value.as_str())
 }
 
-/// How many tasks of the group are on instances with that value; no attribute is an empty one.
+/// The number of the group's tasks on instances with this attribute value. A missing attribute counts as empty.
 fn crowd_at(problem: &Problem<'_>, earlier: &[Placement], name: &str, wanted: Option<&str>) -> u64 {
     let mut count = 0;
     for instance in problem.state.instances() {
@@ -244,7 +245,7 @@ pub(crate) fn wrong_ports(
         .next()
 }
 
-/// The instances that must be told why they take no more, in order.
+/// The instances for which a failed placement must give a reason, in order.
 pub(crate) fn asked(problem: &Problem<'_>) -> Vec<quorate_core::ids::InstanceId> {
     let state: &State = problem.state;
     let live = state

@@ -1,4 +1,4 @@
-//! What is told of decisions, and of changes that are only thought of.
+//! Formats placement explanations and forecasts for scripts.
 
 use quorate_core::explain::Chooser;
 use quorate_core::ids::ServiceKey;
@@ -7,12 +7,12 @@ use quorate_core::{Entry, Explained, Forecast, State, explain};
 
 use super::words::{self, readable, short};
 
-/// An entry that started tasks: its index and the state that it found.
+/// An applied entry, with its index and the state before it.
 pub(crate) type Decided = (u64, State, Entry);
 
-/// `tN`, `tN now` (as if its decision were forgotten), or `service NAME`.
+/// The output of a `why` step. `what` is `tN`, `tN now` (ignoring the history) or `service NAME`.
 pub(crate) fn why(state: &State, decided: &[Decided], what: &str) -> Vec<String> {
-    let told = match what.split_once(' ') {
+    let result = match what.split_once(' ') {
         Some(("service", name)) => explain::next(state, &key(name)),
         Some((task, "now")) => {
             let id = words::task(task).expect("why tN now");
@@ -25,7 +25,7 @@ pub(crate) fn why(state: &State, decided: &[Decided], what: &str) -> Vec<String>
             kept.and_then(|(at, before, entry)| explain::decided(before, *at, entry, &id))
         }
     };
-    told.map_or(vec!["not known".to_owned()], |told| of_explained(&told))
+    result.map_or(vec!["not known".to_owned()], |result| of_explained(&result))
 }
 
 fn key(name: &str) -> ServiceKey {
@@ -35,20 +35,20 @@ fn key(name: &str) -> ServiceKey {
     }
 }
 
-fn of_explained(told: &Explained) -> Vec<String> {
-    let rules = &told.rules;
+fn of_explained(result: &Explained) -> Vec<String> {
+    let rules = &result.rules;
     let constraints = rules.constraints.iter().map(ToString::to_string);
     let strategies = rules.strategies.iter().map(ToString::to_string);
     let rules: Vec<String> = constraints.chain(strategies).collect();
-    let by = match told.chooser {
+    let by = match result.chooser {
         Chooser::Placement => "by placement",
         Chooser::Caller => "by the caller",
         Chooser::Daemon => "as a daemon",
         Chooser::Unknown => "not known how",
     };
-    let head = format!("{} {by} {}", told.definition, rules.join(", "));
+    let head = format!("{} {by} {}", result.definition, rules.join(", "));
     let mut lines = vec![head.trim_end().to_owned()];
-    lines.extend(explanation(&told.why));
+    lines.extend(explanation(&result.why));
     lines
 }
 

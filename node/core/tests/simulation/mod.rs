@@ -1,7 +1,7 @@
-//! Machines in zones and racks, services whose tasks stand anywhere on them, and a leader that rebalances while every task does as it
-//! is told.
+//! A simulated cluster for rebalancing tests. Its machines are in zones and racks, and its services' tasks start on arbitrary
+//! machines. The leader rebalances them, and no task fails.
 
-mod judge;
+mod checker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use quorate_core::ids::{
     ClusterName, DefinitionId, DeploymentId, InstanceId, NodeId, ServiceKey, SessionId, TaskId,
 };
 use quorate_core::state::{
-    Crowd, DesiredStatus, InstanceVersion, PortRange, Resources, Task, TaskStatus,
+    DesiredStatus, InstanceVersion, PortRange, RebalanceNeed, Resources, Task, TaskStatus,
 };
 use quorate_core::{
     Command, Entry, IdGenerator, Item, Liveness, Millis, Policy, State, apply, reconcile,
@@ -31,23 +31,23 @@ pub(crate) const MACHINES_MAX: usize = 8;
 /// What each task needs of a machine's memory.
 const TASK_MIB: u64 = 100;
 
-/// Zone, rack, and how many tasks it has room for.
+/// A machine's zone, rack and capacity in tasks.
 pub(crate) type Machine = (u8, u8, u64);
 
 pub(crate) fn machine() -> impl Strategy<Value = Machine> {
     (0_u8..3, 0_u8..3, 1_u64..8)
 }
 
-/// A service, and where its tasks stand at first: each a number of a machine, or of the next that has room.
+/// A service's settings, and the index of each task's initial machine. If that machine is full, the next machine is used.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct ServiceSetup {
     pub(crate) stand: Vec<usize>,
     pub(crate) strategies: Vec<(&'static str, &'static str)>,
     pub(crate) maximum_percent: u64,
     pub(crate) rebalances: bool,
 }
 
-pub(crate) fn wanted() -> impl Strategy<Value = Wanted> {
+pub(crate) fn wanted() -> impl Strategy<Value = ServiceSetup> {
     const ZONE: (&str, &str) = ("spread", "attribute:ecs.availability-zone");
     const RACK: (&str, &str) = ("spread", "attribute:rack");
     const HOST: (&str, &str) = ("spread", "host");
@@ -60,7 +60,7 @@ pub(crate) fn wanted() -> impl Strategy<Value = Wanted> {
         proptest::collection::vec(0..MACHINES_MAX, 1..12),
         proptest::collection::vec(0_usize..2, 1..12)
     ];
-    (stand, strategies).prop_map(|(stand, strategies)| Wanted {
+    (stand, strategies).prop_map(|(stand, strategies)| ServiceSetup {
         stand,
         strategies,
         maximum_percent: 200,
@@ -76,28 +76,28 @@ pub(crate) struct Moved {
     pub(crate) to: InstanceId,
 }
 
-pub(crate) struct Town {
+pub(crate) struct Simulation {
     pub(crate) state: State,
     pub(crate) now: Millis,
     policy: Policy,
     mint: IdGenerator,
 }
 
-impl Town {
-    pub(crate) fn new(machines: &[Machine], services: &[Wanted], policy: Policy) -> Self {
-        let mut town = Self {
+impl Simulation {
+    pub(crate) fn new(machines: &[Machine], services: &[ServiceSetup], policy: Policy) -> Self {
+        let mut simulation = Self {
             state: State::default(),
             now: Millis(1000),
             policy,
             mint: IdGenerator::counting(0),
         };
-        town.must(Command::CreateCluster {
+        simulation.must(Command::CreateCluster {
             name: ClusterName::default_cluster(),
             tags: Vec::new(),
             document: Document::default(),
             capacity: Capacity::default(),
         });
-        town.must(Command::RegisterDefinition {
+        simulation.must(Command::RegisterDefinition {
             family: "web".parse().unwrap(),
             document: Document::default(),
             spec: Arc::new(DefinitionSpec {
@@ -108,14 +108,14 @@ impl Town {
             registered_by: String::new(),
         });
         for (number, machine) in (1..).zip(machines) {
-            town.register(number, *machine);
+            simulation.register(number, *machine);
         }
         for (number, wanted) in services.iter().enumerate() {
-            town.create(number, wanted, machines.len());
+            simulation.create(number, wanted, machines.len());
         }
-        town.obey();
-        town.now = town.now.plus_ms(40_000);
-        town
+        simulation.run_agents();
+        simulation.now = simulation.now.plus_ms(40_000);
+        simulation
     }
 
     pub(crate) fn key(&self, service: usize) -> ServiceKey {
@@ -172,8 +172,8 @@ impl Town {
         })));
     }
 
-    /// Makes a service of as many tasks as find room, and starts them where they are to stand.
-    fn create(&mut self, number: usize, wanted: &Wanted, machines: usize) {
+    /// Creates a service with as many tasks as fit, and starts them on their initial machines.
+    fn create(&mut self, number: usize, wanted: &ServiceSetup, machines: usize) {
         let deployment = DeploymentId(number as u64 + 1);
         let start = self.starts(number, deployment, &wanted.stand, machines);
         let strategies = wanted
@@ -230,7 +230,7 @@ impl Town {
             settled_of: Vec::new(),
             look_at: Some(self.now),
             wants_room: false,
-            crowd: Crowd::None,
+            crowd: RebalanceNeed::None,
         })));
     }
 
@@ -287,7 +287,7 @@ impl Town {
         }
     }
 
-    /// What is foretold of the first service if its author asks it to rebalance: what starts and stops where, in order.
+    /// Forecasts the starts and stops, in order, after an update that triggers rebalancing of the first service.
     pub(crate) fn forecast_moves(&mut self) -> Vec<(What, InstanceId)> {
         let key = self.key(0);
         let service = self.state.service(&key).unwrap();
@@ -306,17 +306,17 @@ impl Town {
         moves.map(|one| (one.what, one.instance)).collect()
     }
 
-    /// Leads, and lets tasks do as they are told, until every service is at rest; the moves that were made, in order.
+    /// Reconciles and runs the agents until every service is stable. Returns the moves in order.
     pub(crate) fn settle(&mut self) -> Result<Vec<Moved>, TestCaseError> {
         let mut moves = Vec::new();
         for round in 0.. {
-            prop_assert!(round < 1000, "rebalancing comes to no end");
+            prop_assert!(round < 1000, "rebalancing does not terminate");
             self.lead(&mut moves)?;
-            let has_obeyed = self.obey();
+            let has_reported = self.run_agents();
             let is_moving = self.state.services().any(|one| one.is_rebalancing());
             let waits = self.state.services().filter_map(|one| one.look_at).min();
-            match waits.filter(|_| !has_obeyed) {
-                None if has_obeyed => self.now = self.now.plus_ms(40_000),
+            match waits.filter(|_| !has_reported) {
+                None if has_reported => self.now = self.now.plus_ms(40_000),
                 Some(at) if is_moving || at <= self.now => self.now = self.now.max(at),
                 Some(_) | None => break,
             }
@@ -326,17 +326,23 @@ impl Town {
 
     fn lead(&mut self, moves: &mut Vec<Moved>) -> Result<(), TestCaseError> {
         for round in 0.. {
-            prop_assert!(round < 20, "duties come to no end");
-            let heard = Liveness::default();
-            let owed = reconcile(&self.state, &heard, &self.policy, self.now, &mut self.mint);
-            if owed.is_empty() {
+            prop_assert!(round < 20, "reconciliation does not converge");
+            let liveness = Liveness::default();
+            let due = reconcile(
+                &self.state,
+                &liveness,
+                &self.policy,
+                self.now,
+                &mut self.mint,
+            );
+            if due.is_empty() {
                 break;
             }
-            for command in owed {
+            for command in due {
                 let before = self.state.clone();
                 self.must(command.clone());
                 if let Command::StepService(step) = &command {
-                    judge::check(&before, &self.state, step)?;
+                    checker::check(&before, &self.state, step)?;
                     moves.extend(self.begun(step));
                 }
             }
@@ -357,8 +363,8 @@ impl Town {
         })
     }
 
-    /// Whether there was anything to be done.
-    fn obey(&mut self) -> bool {
+    /// Reports that every task has reached its desired status. Returns whether any task changed.
+    fn run_agents(&mut self) -> bool {
         let mut seen: BTreeMap<InstanceId, Vec<TaskObserved>> = BTreeMap::new();
         for task in self.state.tasks().filter(|task| task.holds_resources()) {
             let status = match task.desired {

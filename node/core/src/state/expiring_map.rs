@@ -5,18 +5,18 @@ use std::sync::Arc;
 use super::Map;
 use crate::time::Millis;
 
-/// Rows by key, each with its time. A key is put once until it is forgotten.
+/// A map of timestamped rows. A key must not be inserted again until it has expired or been removed.
 ///
-/// Rows stand in the order of their times, in which they come and go, so that what one entry writes lies together. By key there are only the
-/// times: keys are as good as random, so each new one copies a path of its own, and where that holds nothing but numbers no row of another
-/// key is touched for it.
+/// `rows` is ordered by time, which is the order of insertion and expiry, so the writes of one log entry are adjacent. `times`
+/// maps each key to its time only. Keys are effectively random, so each insertion copies its own path of that persistent map.
+/// Because the path holds no rows, the copy touches no other key's row.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Dated<K: Ord, V> {
+pub(crate) struct ExpiringMap<K: Ord, V> {
     times: Map<K, Millis>,
     rows: Map<(Millis, K), Arc<V>>,
 }
 
-impl<K: Ord, V> Default for Dated<K, V> {
+impl<K: Ord, V> Default for ExpiringMap<K, V> {
     fn default() -> Self {
         Self {
             times: Map::new(),
@@ -25,7 +25,7 @@ impl<K: Ord, V> Default for Dated<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V> Dated<K, V> {
+impl<K: Ord + Clone, V> ExpiringMap<K, V> {
     pub(crate) fn len(&self) -> usize {
         self.times.len()
     }
@@ -54,7 +54,7 @@ impl<K: Ord + Clone, V> Dated<K, V> {
         }
     }
 
-    /// Forgets up to `limit` rows older than `before`, the oldest first.
+    /// Removes up to `limit` rows older than `before`, oldest first.
     pub(crate) fn forget(&mut self, before: Millis, limit: usize) {
         for _ in 0..limit {
             let oldest = self.rows.get_min().map(|(place, _)| place);
@@ -67,7 +67,7 @@ impl<K: Ord + Clone, V> Dated<K, V> {
     }
 
     /// Whether each key has its row, and each row its key.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_consistent(&self) -> bool {
         self.rows.len() == self.len() && self.iter().count() == self.len()
     }
 }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn the_oldest_are_forgotten_first() {
-        let mut all = Dated::default();
+        let mut all = ExpiringMap::default();
         for key in 0..100_u64 {
             all.put(key * 37 % 100, Millis(key / 10), key);
         }
@@ -86,11 +86,11 @@ mod tests {
         assert!(all.iter().map(|(key, ..)| *key).eq(0..100));
         let whole = all.clone();
         all.forget(Millis(5), 30);
-        let left = |all: &Dated<u64, u64>| all.iter().map(|(_, at, _)| at).min();
+        let left = |all: &ExpiringMap<u64, u64>| all.iter().map(|(_, at, _)| at).min();
         assert_eq!((all.len(), left(&all)), (70, Some(Millis(3))));
         all.forget(Millis(5), 30);
         assert_eq!((all.len(), left(&all)), (50, Some(Millis(5))));
-        assert!(all.get(&37).is_none() && all.is_whole());
-        assert!(whole.len() == 100 && whole.is_whole());
+        assert!(all.get(&37).is_none() && all.is_consistent());
+        assert!(whole.len() == 100 && whole.is_consistent());
     }
 }

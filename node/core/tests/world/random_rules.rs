@@ -1,4 +1,4 @@
-//! Random rules: expressions as trees that can be written down and judged, without the engine's parser or evaluation.
+//! Generates random placement rules. Expressions are trees that can be printed and evaluated without the engine's parser or evaluator.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -10,15 +10,15 @@ use quorate_core::state::{Instance, TaskStatus};
 
 /// An expression of the query language.
 #[derive(Clone, Debug)]
-pub(crate) enum Said {
+pub(crate) enum Expr {
     Attribute(&'static str, Test),
     Group(Test),
     Running(&'static str, u64),
     Connected(bool),
     NewerThan(&'static str),
-    Not(Box<Said>),
-    And(Box<Said>, Box<Said>),
-    Or(Box<Said>, Box<Said>),
+    Not(Box<Expr>),
+    And(Box<Expr>, Box<Expr>),
+    Or(Box<Expr>, Box<Expr>),
 }
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub(crate) enum Test {
     BeginsWith(&'static str),
 }
 
-impl Said {
+impl Expr {
     pub(crate) fn text(&self) -> String {
         match self {
             Self::Attribute(name, test) => format!("attribute:{name} {}", test.text()),
@@ -40,13 +40,13 @@ impl Said {
             Self::Running(operator, count) => format!("runningTasksCount {operator} {count}"),
             Self::Connected(is) => format!("agentConnected == {is}"),
             Self::NewerThan(version) => format!("agentVersion greater_than {version}"),
-            Self::Not(said) => format!("not ({})", said.text()),
+            Self::Not(expr) => format!("not ({})", expr.text()),
             Self::And(a, b) => format!("({}) and ({})", a.text(), b.text()),
             Self::Or(a, b) => format!("({})||({})", a.text(), b.text()),
         }
     }
 
-    /// `mate` is the group of tasks that a plan has put there.
+    /// Evaluates the expression. `mate` is the group of any tasks that the plan has placed on the instance.
     pub(crate) fn holds(&self, state: &State, instance: &Instance, mate: Option<&str>) -> bool {
         let lives = |status: TaskStatus| status != TaskStatus::Stopped;
         let mine = || state.tasks().filter(|task| task.instance == instance.id);
@@ -84,7 +84,7 @@ impl Said {
                 "1.9.0" => *version == "1.8",
                 _ => false,
             },
-            Self::Not(said) => !said.holds(state, instance, mate),
+            Self::Not(expr) => !expr.holds(state, instance, mate),
             Self::And(a, b) => a.holds(state, instance, mate) && b.holds(state, instance, mate),
             Self::Or(a, b) => a.holds(state, instance, mate) || b.holds(state, instance, mate),
         }
@@ -132,14 +132,14 @@ fn test(values: &'static [&'static str]) -> impl Strategy<Value = Test> {
     ]
 }
 
-fn said() -> impl Strategy<Value = Said> {
+fn expr() -> impl Strategy<Value = Expr> {
     let attribute = (select(vec!["gpu", "arm", ZONE]), test(&["", "one", "two"]));
     let leaf = prop_oneof![
-        4 => attribute.prop_map(|(name, test)| Said::Attribute(name, test)),
-        2 => test(&["family:web", "family:api", "family:db"]).prop_map(Said::Group),
-        1 => (select(vec!["==", "<", ">="]), 0_u64..3).prop_map(|(op, count)| Said::Running(op, count)),
-        1 => any::<bool>().prop_map(Said::Connected),
-        1 => select(vec!["1.8", "1.14"]).prop_map(Said::NewerThan),
+        4 => attribute.prop_map(|(name, test)| Expr::Attribute(name, test)),
+        2 => test(&["family:web", "family:api", "family:db"]).prop_map(Expr::Group),
+        1 => (select(vec!["==", "<", ">="]), 0_u64..3).prop_map(|(op, count)| Expr::Running(op, count)),
+        1 => any::<bool>().prop_map(Expr::Connected),
+        1 => select(vec!["1.8", "1.14"]).prop_map(Expr::NewerThan),
     ];
     leaf.prop_recursive(3, 8, 2, |inner| {
         let two = || {
@@ -149,9 +149,9 @@ fn said() -> impl Strategy<Value = Said> {
             )
         };
         prop_oneof![
-            inner.clone().prop_map(|said| Said::Not(Box::new(said))),
-            two().prop_map(|(a, b)| Said::And(a, b)),
-            two().prop_map(|(a, b)| Said::Or(a, b)),
+            inner.clone().prop_map(|expr| Expr::Not(Box::new(expr))),
+            two().prop_map(|(a, b)| Expr::And(a, b)),
+            two().prop_map(|(a, b)| Expr::Or(a, b)),
         ]
     })
 }
@@ -167,8 +167,8 @@ fn choice() -> impl Strategy<Value = Choice> {
     ]
 }
 
-/// Rules, and the expression among them as the judge reads it.
-pub(crate) fn rules() -> impl Strategy<Value = (Rules, Option<Said>)> {
+/// Generates rules, and also returns their expression as a tree for the reference model.
+pub(crate) fn rules() -> impl Strategy<Value = (Rules, Option<Expr>)> {
     let strategies = prop_oneof![
         2 => Just(Vec::new()),
         2 => Just(Choice::of_services()),
@@ -176,22 +176,22 @@ pub(crate) fn rules() -> impl Strategy<Value = (Rules, Option<Said>)> {
         1 => Just(vec![Choice::Binpack(Measure::Memory)]),
         4 => vec(choice(), 1..4),
     ];
-    let parts = (any::<bool>(), option::of(said()), strategies);
-    parts.prop_map(|(is_distinct, said, strategies)| {
-        let said = said.filter(|said| said.text().chars().count() <= 2000);
+    let parts = (any::<bool>(), option::of(expr()), strategies);
+    parts.prop_map(|(is_distinct, expr, strategies)| {
+        let expr = expr.filter(|expr| expr.text().chars().count() <= 2000);
         let mut constraints = Vec::new();
         if is_distinct {
             constraints.push(Constraint::parse("distinctInstance", "").unwrap());
         }
-        if let Some(said) = &said {
-            constraints.push(Constraint::parse("memberOf", &said.text()).unwrap());
+        if let Some(expr) = &expr {
+            constraints.push(Constraint::parse("memberOf", &expr.text()).unwrap());
         }
         (
             Rules {
                 constraints,
                 strategies,
             },
-            said,
+            expr,
         )
     })
 }

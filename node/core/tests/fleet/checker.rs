@@ -1,4 +1,4 @@
-//! The judge of steps: it counts tasks one by one and knows nothing of how they were decided.
+//! Checks the scheduler's steps by counting tasks directly, independently of the scheduler's logic.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use quorate_core::documents::{Controller, Scheduling};
 use quorate_core::state::{DesiredStatus, Rollout, Service, ServiceStatus, Task, TaskStatus};
 use quorate_core::{Command, Millis, State};
 
-/// ECS: without a health check a task is healthy after so long.
+/// As in ECS, a task without a health check is healthy after running this long.
 const STEADY_MS: u64 = 40_000;
 
 pub(super) fn is_healthy(now: Millis, task: &Task) -> bool {
@@ -38,7 +38,7 @@ pub(super) fn check(before: &State, after: &State, command: &Command) -> Result<
     if service.spec.controller == Controller::External {
         return super::sets::check(before, after, step);
     }
-    // The step happened at the time that its entry brought.
+    // The step took effect at its entry's time.
     let now = after.now();
     let (desired, spec) = (service.spec.desired_count, &service.spec);
     let healthy = members(after, service)
@@ -75,7 +75,7 @@ fn check_protection(before: &State, now: Millis, step: &ServiceStep) -> Result<(
     Ok(())
 }
 
-/// After a long time without faults.
+/// Checks that a service has converged after a long time without faults.
 pub(super) fn is_at_rest(state: &State, service: &Service) -> Result<(), TestCaseError> {
     let all: Vec<&Task> = members(state, service).collect();
     if service.status != ServiceStatus::Active {

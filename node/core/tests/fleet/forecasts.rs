@@ -1,5 +1,5 @@
-//! What really happens to a fleet after a change: time passes step by step, the leader does its duties, agents do as they should. And what is
-//! told afterwards of why.
+//! Checks forecasts and placement explanations against what happens in the fleet. Time advances in fixed steps, the leader
+//! reconciles, and agents follow their assignments.
 
 use std::collections::BTreeMap;
 
@@ -10,29 +10,29 @@ use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::state::{DesiredStatus, StopCode, Task};
 use quorate_core::{Command, Entry, Forecast, Item, Liveness, Policy, State, explain, forecast};
 
-use super::{Fleet, Happening, key};
+use super::{Action, Fleet, key};
 
-/// Between two steps of time.
+/// The length of a time step.
 const STEP_MS: u64 = 500;
-/// Without a move for so long, nothing will move: the longest gap after failures is 27 minutes.
+/// The run ends after this long without a move. The longest launch backoff is 27 minutes.
 const STILL_MS: u64 = 28 * 60 * 1000;
 
-/// A change that is thought of first.
+/// A change that is first forecast and then applied.
 #[derive(Clone, Debug)]
-pub(crate) enum Thought {
+pub(crate) enum PlannedChange {
     /// Instances are drained.
     Drain(Vec<u128>),
     /// A service is scaled, or deployed with other percentages.
-    Want(Happening),
+    Want(Action),
     /// Instances are cut off for good.
     Lose(Vec<u128>),
 }
 
-/// What moved: service, instance, and whether it started, was told to stop or was lost; and how often.
+/// The number of moves by service, instance and kind (start, stop or loss).
 type Moves = BTreeMap<(String, InstanceId, &'static str), u64>;
 
 impl Fleet {
-    pub(super) fn heard(&self) -> Liveness {
+    pub(super) fn liveness(&self) -> Liveness {
         let silence = |instance| {
             let since = self.silent.get(instance);
             since.map_or(0, |at| self.now.since_ms(*at))
@@ -44,35 +44,38 @@ impl Fleet {
         }
     }
 
-    /// What a thought comes to is what is told of it.
-    pub(crate) fn comes_true(&mut self, thought: &Thought) -> Result<(), TestCaseError> {
+    /// Checks that the forecast of a change matches its actual effect.
+    pub(crate) fn check_forecast(
+        &mut self,
+        planned_change: &PlannedChange,
+    ) -> Result<(), TestCaseError> {
         let cluster = ClusterName::default_cluster();
-        let change = self.change(thought);
+        let change = self.change(planned_change);
         let mut mint = self.mint.clone();
         let policy = Policy::default();
-        let told = forecast(&self.state, &cluster, &change, &policy, self.now, &mut mint);
-        let Ok(told) = told else {
+        let predicted = forecast(&self.state, &cluster, &change, &policy, self.now, &mut mint);
+        let Ok(predicted) = predicted else {
             let all_done = change
                 .into_iter()
                 .all(|command| self.apply(command).is_ok());
-            prop_assert!(!all_done, "told that it is refused: {:?}", told);
+            prop_assert!(!all_done, "only the forecast was rejected: {:?}", predicted);
             return Ok(());
         };
-        prop_assert_eq!(told.state.check(), []);
-        prop_assert!(told.is_at_rest, "{} moves", told.moves.len());
-        let happened = self.live_through(change)?;
-        prop_assert_eq!(&happened, &told_moves(&told));
-        self.ends_as_told(&told)
+        prop_assert_eq!(predicted.state.check(), []);
+        prop_assert!(predicted.is_at_rest, "{} moves", predicted.moves.len());
+        let happened = self.run_change(change)?;
+        prop_assert_eq!(&happened, &forecast_moves(&predicted));
+        self.check_final_counts(&predicted)
     }
 
-    fn change(&mut self, thought: &Thought) -> Vec<Command> {
+    fn change(&mut self, planned_change: &PlannedChange) -> Vec<Command> {
         let id = |number: &u128| InstanceId::from_u128(*number);
-        match thought {
-            Thought::Drain(numbers) => vec![Command::SetDraining {
+        match planned_change {
+            PlannedChange::Drain(numbers) => vec![Command::SetDraining {
                 instances: numbers.iter().map(id).collect(),
                 is_draining: true,
             }],
-            Thought::Lose(numbers) => {
+            PlannedChange::Lose(numbers) => {
                 let cut_off = |number| {
                     let instance = self.state.instance(&id(number)).unwrap();
                     Command::Disconnect {
@@ -82,12 +85,12 @@ impl Fleet {
                 };
                 numbers.iter().map(cut_off).collect()
             }
-            Thought::Want(happening) => self.wanted(happening).into_iter().collect(),
+            PlannedChange::Want(action) => self.wanted(action).into_iter().collect(),
         }
     }
 
-    /// What moves until nothing does any more.
-    fn live_through(&mut self, change: Vec<Command>) -> Result<Moves, TestCaseError> {
+    /// Applies the change, and returns all moves until the fleet is stable.
+    fn run_change(&mut self, change: Vec<Command>) -> Result<Moves, TestCaseError> {
         let (mut gone, began_at) = (Vec::new(), self.now);
         for command in change {
             if let Command::Disconnect { instance, .. } = &command {
@@ -132,16 +135,16 @@ impl Fleet {
         }
     }
 
-    /// As many tasks run of each service.
-    fn ends_as_told(&self, told: &Forecast) -> Result<(), TestCaseError> {
+    /// Checks that each service has as many tasks as forecast.
+    fn check_final_counts(&self, predicted: &Forecast) -> Result<(), TestCaseError> {
         for service in [0, 1].map(key) {
             let runs = |state: &State| state.live_tasks_of(&service).count();
-            prop_assert_eq!(runs(&self.state), runs(&told.state));
+            prop_assert_eq!(runs(&self.state), runs(&predicted.state));
         }
         Ok(())
     }
 
-    /// Whatever the scheduler starts, it is told why there.
+    /// Checks that the explanation of each started task matches its actual instance.
     pub(super) fn is_explained(
         &self,
         before: &State,
@@ -157,7 +160,7 @@ impl Fleet {
             }],
         };
         for new in explain::started(command) {
-            let told = explain::decided(before, index, &entry, &new.id).unwrap();
+            let predicted = explain::decided(before, index, &entry, &new.id).unwrap();
             let key = self.state.task(&new.id).and_then(Task::service_key);
             let service = key.and_then(|key| self.state.service(&key)).unwrap();
             let fits = |row: &quorate_core::placement::Row| {
@@ -165,11 +168,11 @@ impl Fleet {
             };
             let is_there = match service.spec.scheduling {
                 Scheduling::Replica => {
-                    told.why.winner.map(|winner| winner.instance) == Some(new.instance)
+                    predicted.why.winner.map(|winner| winner.instance) == Some(new.instance)
                 }
-                Scheduling::Daemon => told.why.rows.iter().any(fits),
+                Scheduling::Daemon => predicted.why.rows.iter().any(fits),
             };
-            prop_assert!(is_there, "{} on {}: {:?}", new.id, new.instance, told);
+            prop_assert!(is_there, "{} on {}: {:?}", new.id, new.instance, predicted);
             let task = self.state.task(&new.id).unwrap();
             prop_assert!(explain::again(&self.state, task).is_some());
         }
@@ -177,9 +180,9 @@ impl Fleet {
     }
 }
 
-fn told_moves(told: &Forecast) -> Moves {
+fn forecast_moves(predicted: &Forecast) -> Moves {
     let mut moves = Moves::new();
-    for one in &told.moves {
+    for one in &predicted.moves {
         let service = one.service.as_ref().map(|key| key.name.to_string());
         let what = (service.unwrap_or_default(), one.instance, one.what.as_str());
         *moves.entry(what).or_default() += 1;
@@ -187,7 +190,7 @@ fn told_moves(told: &Forecast) -> Moves {
     moves
 }
 
-/// What differs between two states, task by task; whether anything does.
+/// Adds the task changes between two states to `moves`. Returns whether there were any.
 fn note(before: &State, after: &State, moves: &mut Moves) -> bool {
     let count = moves.values().sum::<u64>();
     let mut add = |task: &Task, what| {
@@ -216,22 +219,22 @@ fn note(before: &State, after: &State, moves: &mut Moves) -> bool {
     moves.values().sum::<u64>() > count
 }
 
-/// Its instance began a new life since.
+/// Whether the task's instance has a newer incarnation than the task.
 fn is_lost(state: &State, task: &Task) -> bool {
     let instance = state.instance(&task.instance).unwrap();
     instance.incarnation > task.incarnation
 }
 
-pub(crate) fn thought() -> impl Strategy<Value = Thought> {
+pub(crate) fn planned_change() -> impl Strategy<Value = PlannedChange> {
     let some = proptest::collection::btree_set(1..=super::INSTANCES, 1..3);
     let some = some.prop_map(|all| all.into_iter().collect::<Vec<_>>());
-    let want = super::happening().prop_filter_map("wants something", |happening| match happening {
-        Happening::Want { .. } => Some(Thought::Want(happening)),
+    let want = super::action().prop_filter_map("wants something", |action| match action {
+        Action::Want { .. } => Some(PlannedChange::Want(action)),
         _ => None,
     });
     prop_oneof![
-        1 => some.clone().prop_map(Thought::Drain),
-        1 => some.prop_map(Thought::Lose),
+        1 => some.clone().prop_map(PlannedChange::Drain),
+        1 => some.prop_map(PlannedChange::Lose),
         2 => want,
     ]
 }

@@ -1,4 +1,4 @@
-//! The judge of moves: it tries every move of every task by hand.
+//! Checks rebalancing by brute force: it tries every possible move of every task.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use quorate_core::command::{ServiceStep, Transition};
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::{DesiredStatus, Instance, Service, Task, TaskStatus};
 
-use super::{TASK_MIB, Town};
+use super::{Simulation, TASK_MIB};
 
-/// For each level, the sum of the squares of its counts: the lower, the better spread; the first that differs decides.
+/// The sum of the squared task counts at each level. Lower is more even, and results compare lexicographically.
 fn unevenness(service: &Service, standing: &[&Instance]) -> Vec<u64> {
     let mut names: Vec<&str> = Vec::new();
     let strategies = &service.spec.strategies;
@@ -49,7 +49,7 @@ fn standing<'a>(state: &'a State, tasks: &[&Task]) -> Vec<&'a Instance> {
     tasks.iter().map(on).collect()
 }
 
-/// What a step may do, and that what it moves comes out better spread.
+/// Checks that a step stays within the service's bounds, and that its move improves the spread.
 pub(super) fn check(
     before: &State,
     after: &State,
@@ -80,7 +80,7 @@ pub(super) fn check(
     Ok(())
 }
 
-impl Town {
+impl Simulation {
     pub(crate) fn has_not_too_many(&self, service: usize) -> Result<(), TestCaseError> {
         let key = self.key(service);
         let wanted = self.state.service(&key).unwrap().spec.desired_count;
@@ -88,7 +88,7 @@ impl Town {
         Ok(())
     }
 
-    /// No task could be moved to an instance that has room, and the service be better spread.
+    /// Checks that no move to an instance with capacity would improve the spread.
     pub(crate) fn is_as_good_as_can_be(&self, service: usize) -> Result<(), TestCaseError> {
         self.has_not_too_many(service)?;
         let of = self.state.service(&self.key(service)).unwrap();
