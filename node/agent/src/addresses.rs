@@ -8,7 +8,7 @@ use crate::clock;
 use crate::config::AgentError;
 use crate::identity::Identity;
 
-/// The nodes an agent knows, and the one it is at.
+/// The peer addresses that the agent knows, with a cursor at the current address.
 #[derive(Debug)]
 pub struct Addresses {
     pub(crate) configured: Vec<String>,
@@ -17,10 +17,10 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// The configured ones, each `host:port` of a peer listener, begun anywhere, so that agents spread over the nodes.
+    /// Takes the configured peer addresses (`host:port`). The cursor starts at a random address, so that agents spread over the nodes.
     ///
     /// # Errors
-    /// If there is none, or one is no address.
+    /// If the list is empty or an entry is not `host:port`.
     pub fn new(configured: Vec<String>) -> Result<Self, AgentError> {
         for address in &configured {
             let is_address = address
@@ -44,7 +44,7 @@ impl Addresses {
         })
     }
 
-    /// The same with those that were there when this machine last had an agent.
+    /// Adds the addresses that an earlier run of the agent stored in `identity`.
     pub(crate) fn recalled(mut self, identity: &Identity) -> Self {
         self.learn(&identity.nodes(&self.configured));
         self
@@ -75,7 +75,7 @@ impl Addresses {
         self.at = (self.at + 1) % self.all.len();
     }
 
-    /// Takes the members a node named; the configured ones stay, in case the members changed while this agent was away.
+    /// Takes the member list that a node sent. The configured addresses are kept, in case the members change while the agent is away.
     pub(crate) fn learn(&mut self, named: &[String]) {
         let current = self.current().to_owned();
         let mut seen = BTreeSet::new();

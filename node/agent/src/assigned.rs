@@ -1,5 +1,7 @@
-//! What this instance is to run or to stop, as far as the control plane has said. Deliveries are parsed here once; later,
-//! nothing is checked again. Nodes may repeat themselves and a node may lag behind what another has said: neither undoes anything.
+//! The desired state: the tasks that the control plane has told this instance to run or stop.
+//!
+//! Assignments are parsed and validated once, here. They arrive as a full set (all assignments at one Raft index) or as a delta.
+//! A repeated message, or a message from a lagging node, never undoes newer state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,18 +26,18 @@ const STOP_TIMEOUT_S: u64 = 30;
 pub(crate) struct AssignedTask {
     pub(crate) fencing: u64,
     pub(crate) incarnation: u64,
-    /// Desired status STOPPED; never taken back.
+    /// The desired status is STOPPED. Once set, this flag is never cleared.
     pub(crate) stop: bool,
-    /// The control plane has seen it run or end: if nothing of it is here, it was lost, and it is not started again.
+    /// The control plane has seen the task run or end. If its containers are missing here, the task is lost and is not started again.
     pub(crate) began: bool,
-    /// Boxed: a map has room for eleven from the first on, and most tasks have one.
+    /// The specs are boxed because a `BTreeMap` allocates room for eleven values at once, and most tasks have one container.
     pub(crate) containers: BTreeMap<String, Box<ContainerSpec>>,
     /// Empty for a task that no service started.
     pub(crate) service_name: String,
     pub(crate) launch_type: String,
     /// Why the assignment cannot be run. The task is reported as having failed to start.
     pub(crate) error: Option<String>,
-    /// Set while the control plane awaits the report that it has run for this long.
+    /// Set while the control plane awaits confirmation that the task has run for this long.
     pub(crate) confirm_after: Option<Duration>,
     /// The assignment as it is stored. Set if the agent restarts the task while it reaches no leader.
     pub(crate) encoded: Option<bytes::Bytes>,
@@ -45,13 +47,13 @@ pub(crate) struct AssignedTask {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Assigned {
     tasks: BTreeMap<TaskId, AssignedTask>,
-    /// Tasks of which something was said since [`Self::take_touched`] was called.
+    /// Tasks that a message has affected since the last call of [`Self::take_touched`].
     touched: BTreeSet<TaskId>,
-    /// Index of the newest full set taken; 0 before the first. What is older and not in it, is no task of ours.
+    /// The Raft index through which all assignments are known; 0 before the first full set.
     complete_at: u64,
-    /// The newest index heard in the present registration.
-    heard: u64,
-    /// While talking to a node that is behind: what lies at or below this and is not known was forgotten before.
+    /// The highest Raft index received in the current registration.
+    newest_index: u64,
+    /// Set while the node lags. An unknown task assigned at or below this index was already forgotten, and must not be added again.
     floor: u64,
 }
 
@@ -66,12 +68,12 @@ impl Assigned {
         self.tasks.iter()
     }
 
-    /// The tasks of which something was said since this was asked last.
+    /// Returns the tasks that a message has affected since the last call.
     pub(crate) fn take_touched(&mut self) -> BTreeSet<TaskId> {
         std::mem::take(&mut self.touched)
     }
 
-    /// True if the control plane has named all its tasks up to `fencing`, and this one is not among them.
+    /// Whether the control plane has dropped the task: all assignments up to index `fencing` are known, and `id` is not among them.
     pub(crate) fn is_given_up(&self, id: &TaskId, fencing: u64) -> bool {
         !is_seeded(Bug::GivenUpRunsOn)
             && self.is_complete()
@@ -89,24 +91,24 @@ impl Assigned {
         self.complete_at > 0
     }
 
-    /// A new registration, perhaps with another control plane: its indexes cannot be compared with the old ones. All tasks are to be looked at.
-    pub(crate) fn start_over(&mut self) {
+    /// Resets the state for a new registration, whose indexes may come from another control plane. The caller must review all tasks.
+    pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
-    /// Takes a full set. From a node that is behind only stops are taken; the rest it cannot know.
+    /// Applies a full set. A set from a lagging node is only merged, so it can stop tasks but cannot drop or revive them.
     pub(crate) fn replace(&mut self, applied: u64, tasks: Vec<(TaskId, AssignedTask)>) {
-        if self.heard == 0 {
+        if self.newest_index == 0 {
             self.touched
                 .extend(std::mem::take(&mut self.tasks).into_keys());
         }
-        if applied < self.heard {
-            self.floor = self.heard;
+        if applied < self.newest_index {
+            self.floor = self.newest_index;
             self.merge(tasks);
             return;
         }
         self.floor = 0;
-        self.heard = applied;
+        self.newest_index = applied;
         self.complete_at = applied.max(1);
         self.touched.extend(self.tasks.keys().cloned());
         let named: BTreeMap<_, _> = tasks.into_iter().collect();
@@ -115,7 +117,7 @@ impl Assigned {
         self.merge(named);
     }
 
-    /// Takes an assignment from the disk. It counts until the first full set.
+    /// Loads a stored assignment, which is valid until the first full set arrives.
     pub(crate) fn recall(&mut self, stored: &wire::StoredTask, instance_id: &str) {
         let decoded = wire::Assignment::decode(&stored.assignment[..]).ok();
         let task = decoded.and_then(|it| parse(it, instance_id).ok());
@@ -130,14 +132,14 @@ impl Assigned {
         }));
     }
 
-    /// Takes what changed.
+    /// Applies a delta.
     pub(crate) fn change(
         &mut self,
         applied: u64,
         tasks: Vec<(TaskId, AssignedTask)>,
         forgotten: Vec<TaskId>,
     ) {
-        self.heard = self.heard.max(applied);
+        self.newest_index = self.newest_index.max(applied);
         self.complete_at = if self.complete_at > 0 {
             self.complete_at.max(applied)
         } else {
@@ -164,7 +166,7 @@ impl Assigned {
                         ..task
                     };
                 }
-                // A stop can do no harm, whoever says it.
+                // Ignore a forgotten task from a lagging node, unless it is to stop: a stop is always safe.
                 None if task.fencing <= self.floor && !task.stop => {}
                 None => {
                     self.tasks.insert(id, task);
@@ -174,7 +176,7 @@ impl Assigned {
     }
 }
 
-/// An assignment that is no assignment: the control plane that sent it is broken or newer than this agent.
+/// An invalid assignment. The control plane that sent it has a bug or is newer than this agent.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("assignment {task:?}: {what}")]
 pub(crate) struct Malformed {
@@ -271,7 +273,9 @@ fn network(assignment: &wire::Assignment) -> Result<NetworkMode, String> {
             let ports = all.map(port).collect::<Result<_, _>>()?;
             Ok(NetworkMode::Awsvpc(ports))
         }
-        other => Err(format!("network mode {other:?} is not known here")),
+        other => Err(format!(
+            "this agent does not support the network mode {other:?}"
+        )),
     }
 }
 
@@ -286,7 +290,7 @@ fn spec(
     // The name becomes part of a file name and of a Docker name.
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     if name.is_empty() || name.len() > 255 || !name.bytes().all(fits) {
-        return Err(format!("container name {name:?}"));
+        return Err(format!("invalid container name {name:?}"));
     }
     let tag = Tag {
         key: Key {
@@ -302,7 +306,7 @@ fn spec(
         essential: container.essential,
         stop_timeout_s: positive(container.stop_timeout_s).unwrap_or(STOP_TIMEOUT_S),
         ports: container.ports.iter().map(port).collect::<Result<_, _>>()?,
-        // Which ones is decided when it is started.
+        // The GPUs are chosen when the container starts.
         gpus: Vec::new(),
         depends_on: options
             .depends_on
@@ -362,10 +366,11 @@ fn health_check(check: &wire::HealthCheck) -> Result<HealthCheck, String> {
         Some("CMD" | "CMD-SHELL")
     );
     if !is_known || check.command.len() < 2 {
-        return Err(format!("health check {:?}", check.command));
+        return Err(format!("invalid health check {:?}", check.command));
     }
     let number = |what: &str, number: i64| {
-        positive(number).ok_or_else(|| format!("health check with {what} {number}"))
+        positive(number)
+            .ok_or_else(|| format!("the health check's {what} must be positive, but is {number}"))
     };
     Ok(HealthCheck {
         command: check.command.clone(),
@@ -385,7 +390,7 @@ fn port(mapping: &wire::PortMapping) -> Result<Port, String> {
     let protocol = match mapping.protocol.as_str() {
         "" | "tcp" => Protocol::Tcp,
         "udp" => Protocol::Udp,
-        other => return Err(format!("protocol {other:?}")),
+        other => return Err(format!("unknown protocol {other:?}")),
     };
     match (narrow(mapping.container_port), narrow(mapping.host_port)) {
         (Some(container), Some(host)) => Ok(Port {
@@ -394,7 +399,7 @@ fn port(mapping: &wire::PortMapping) -> Result<Port, String> {
             protocol,
         }),
         _ => Err(format!(
-            "port mapping {}:{}",
+            "invalid port mapping {}:{}",
             mapping.container_port, mapping.host_port
         )),
     }
@@ -437,7 +442,7 @@ mod tests {
         assigned.replace(20, vec![task("a", 10, false), task("b", 15, false)]);
         assigned.change(30, vec![task("c", 30, false)], vec![task("a", 10, false).0]);
         assert_eq!(known(&assigned), [(15, false), (30, false)]);
-        // It has heard neither of c nor of the end of a, but it knows that b is to stop.
+        // The lagging node knows neither task c nor the end of task a, but it knows that task b must stop.
         assigned.replace(25, vec![task("a", 10, false), task("b", 15, true)]);
         assert_eq!(known(&assigned), [(15, true), (30, false)]);
         assigned.change(31, vec![task("d", 31, false)], Vec::new());
@@ -502,9 +507,9 @@ mod tests {
 
     #[test]
     fn a_check_that_is_none_is_refused() {
-        let with = |words: &[&str], interval_s| {
+        let with = |argv: &[&str], interval_s| {
             let check = wire::HealthCheck {
-                command: words.iter().map(|word| (*word).to_owned()).collect(),
+                command: argv.iter().map(|word| (*word).to_owned()).collect(),
                 interval_s,
                 timeout_s: 5,
                 retries: 3,

@@ -1,5 +1,5 @@
-//! The agent's one view of wall time and of entropy. Elapsed time is `tokio::time::Instant` everywhere else, so that a paused
-//! runtime can drive the agent through hours in a moment.
+//! The agent's only source of wall time and randomness. All other code measures elapsed time with `tokio::time::Instant`, so that
+//! a test with a paused Tokio clock can simulate hours in a moment.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// The clock on an agent's wall: wall time is for what is shown to people. One decision depends on it, and it may be late: how long ended
-/// containers are kept, since a runtime tells their end in wall time.
+/// The agent's wall clock, used for timestamps that people see. Only one decision depends on it: when to remove ended containers,
+/// because runtimes report exits in wall time. That removal may safely be late.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn Fn() -> i64 + Send + Sync>);
 
@@ -20,13 +20,13 @@ impl fmt::Debug for Clock {
 }
 
 impl Clock {
-    /// The system's.
+    /// Returns the system clock.
     #[must_use]
     pub fn system() -> Self {
         Self::new(wall_ms)
     }
 
-    /// One that `read` reads, in Unix milliseconds. It may jump.
+    /// Returns a clock that calls `read` for the time in Unix milliseconds. The time may jump.
     pub fn new(read: impl Fn() -> i64 + Send + Sync + 'static) -> Self {
         Self(Arc::new(read))
     }
@@ -38,13 +38,13 @@ impl Clock {
     }
 }
 
-/// The system's wall time as Unix milliseconds, for the runtimes of this machine, whose containers live by it.
+/// The system's wall time in Unix milliseconds. The real runtimes use it, because their containers run on the system clock.
 pub(crate) fn wall_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
-/// A name nobody else has: a session, a first registration.
-#[expect(clippy::disallowed_methods, reason = "this is the one place")]
+/// Returns a random unique id, such as a session id or a registration token.
+#[expect(clippy::disallowed_methods, reason = "the only source of randomness")]
 pub(crate) fn unique() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
@@ -54,25 +54,25 @@ pub(crate) fn up_to(limit: Duration) -> Duration {
     if limit.is_zero() {
         limit
     } else {
-        limit.mul_f64(dice().random_range(0.0..1.0))
+        limit.mul_f64(new_rng().random_range(0.0..1.0))
     }
 }
 
-/// Somewhere between half of `span` and all of it, so that many agents that lost one node do not return as one.
+/// A random duration between half of `span` and `span`, so that agents that lost the same node do not all reconnect at once.
 pub(crate) fn jittered(span: Duration) -> Duration {
-    span.mul_f64(dice().random_range(0.5..1.0))
+    span.mul_f64(new_rng().random_range(0.5..1.0))
 }
 
-/// An index below `count`; where an agent starts in the list of nodes.
+/// A random index below `count`.
 pub(crate) fn index_below(count: usize) -> usize {
     if count < 2 {
         0
     } else {
-        dice().random_range(0..count)
+        new_rng().random_range(0..count)
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is the one place")]
-fn dice() -> SmallRng {
+#[expect(clippy::disallowed_methods, reason = "the only source of randomness")]
+fn new_rng() -> SmallRng {
     SmallRng::from_os_rng()
 }

@@ -1,5 +1,4 @@
-//! What an agent is told at its start, and the errors with which it ends. Where the values come from (flags, environment, file)
-//! is the binary's affair.
+//! The agent's settings and its fatal errors. The binary reads the settings from flags, the environment and a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -22,15 +21,15 @@ pub struct Config {
     pub cluster: String,
     /// A join token, which is used if the cluster does not know this agent's key. It gives the defaults of `nodes` and `cluster`.
     pub join: Option<String>,
-    /// Identity, lock and, with the process runtime, containers live here. One agent per directory.
+    /// Holds the identity, the lock and the process runtime's containers. Each agent needs its own directory.
     pub data_dir: PathBuf,
     /// Which runtime to use.
     pub runtime: RuntimeChoice,
-    /// Attributes beside those the agent finds itself; one of the same name wins over a found one.
+    /// Additional attributes. They override detected attributes of the same name.
     pub attributes: BTreeMap<String, String>,
-    /// CPU units to offer, 1024 a core; what the machine has if not given.
+    /// CPU units to offer, 1024 per core. Defaults to all of the machine's cores.
     pub cpu: Option<u32>,
-    /// Memory to offer in MiB; what the machine has if not given.
+    /// Memory to offer in MiB. Defaults to all of the machine's memory.
     pub memory: Option<u32>,
     /// MiB that are taken off the memory on offer.
     pub reserved_memory: u32,
@@ -62,7 +61,7 @@ pub struct Config {
     pub efs: BTreeMap<String, PathBuf>,
     /// URL of the S3-compatible endpoint that holds `environmentFiles`.
     pub s3_endpoint: Option<String>,
-    /// The region that requests to it are signed for.
+    /// The region for which requests to `s3_endpoint` are signed.
     pub s3_region: String,
     /// Port of the task metadata endpoint; if not given, 6577, or a free one for further agents of a machine.
     pub metadata_port: Option<NonZeroU16>,
@@ -70,7 +69,7 @@ pub struct Config {
     pub task_network: TaskNetworkChoice,
     /// The MTU of the task network; 50 less than that of the machine's interface if not given.
     pub task_mtu: Option<u16>,
-    /// Names the servers to which DNS forwards the names that are not the cluster's.
+    /// The file that lists the upstream DNS servers for names outside the cluster.
     pub resolv_conf: PathBuf,
     /// Where load balancers listen, if this instance serves them.
     pub ingress_address: Ipv4Addr,
@@ -126,7 +125,7 @@ impl Default for Config {
     }
 }
 
-/// As long as Amazon's agent keeps them (ECS_ENGINE_TASK_CLEANUP_WAIT_DURATION).
+/// The default time that ended containers are kept. It equals Amazon's `ECS_ENGINE_TASK_CLEANUP_WAIT_DURATION`.
 const CLEANUP_WAIT: Span = Span(Duration::from_secs(3 * 60 * 60));
 
 /// A span of time; written `10s`, `30m`, `3h`.
@@ -140,7 +139,7 @@ impl Span {
         Self(duration)
     }
 
-    /// As the standard library has it.
+    /// Converts the span to a `Duration`.
     pub fn duration(self) -> Duration {
         self.0
     }
@@ -153,7 +152,7 @@ impl std::str::FromStr for Span {
         let parsed = text.parse::<SignedDuration>().ok();
         let span = parsed.and_then(|span| Duration::try_from(span).ok());
         span.map(Self).ok_or_else(|| {
-            AgentError::Config(format!("{text:?} is not a span like 10s, 30m or 3h"))
+            AgentError::Config(format!("{text:?} is not a duration such as 10s, 30m or 3h"))
         })
     }
 }
@@ -182,7 +181,7 @@ pub struct PortRange {
 }
 
 impl PortRange {
-    /// A range, if it is one: from at least 1 upwards.
+    /// Returns `None` unless `1 <= first <= last`.
     pub fn new(first: u16, last: u16) -> Option<Self> {
         (first > 0 && first <= last).then_some(Self { first, last })
     }
@@ -230,14 +229,14 @@ impl From<PortRange> for String {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PullBehavior {
-    /// At each start. If the pull fails, the cached image is used.
+    /// Pull at each start. If the pull fails, use the cached image.
     #[default]
     Default,
-    /// At each start. If the pull fails, so does the task.
+    /// Pull at each start. If the pull fails, the task fails.
     Always,
-    /// Unless this agent has pulled it before and it is still there.
+    /// Pull unless this agent has pulled the image before and it is still cached.
     Once,
-    /// Only if it is not there. No image is removed.
+    /// Pull only if the image is not cached. Never remove images.
     PreferCached,
 }
 
@@ -245,12 +244,12 @@ pub enum PullBehavior {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskNetworkChoice {
-    /// If it can. Otherwise an attribute says why not.
+    /// Join if possible. Otherwise an instance attribute gives the reason.
     #[default]
     Auto,
-    /// The agent does not start without it.
+    /// Fail at startup if the instance cannot join.
     Required,
-    /// No, and what an earlier agent set up is removed.
+    /// Do not join, and remove the network that an earlier agent set up.
     Off,
 }
 
@@ -258,12 +257,12 @@ pub enum TaskNetworkChoice {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RuntimeChoice {
-    /// The one that the agent used before. At its first start: Docker if an engine answers, otherwise processes.
+    /// Keep the runtime that the agent used before. At the first start, use Docker if an engine responds, otherwise processes.
     #[default]
     Auto,
-    /// Docker, or fail.
+    /// Use Docker, and fail if no engine responds.
     Docker,
-    /// Processes, though an engine may be there.
+    /// Use plain processes, even if a Docker engine is available.
     Process,
 }
 
@@ -276,7 +275,7 @@ impl std::str::FromStr for RuntimeChoice {
             "docker" => Ok(Self::Docker),
             "process" => Ok(Self::Process),
             other => Err(AgentError::Config(format!(
-                "runtime {other:?} is none of auto, docker, process"
+                "unknown runtime {other:?}; use auto, docker or process"
             ))),
         }
     }
@@ -285,41 +284,41 @@ impl std::str::FromStr for RuntimeChoice {
 /// Why an agent could not start, or why it ended by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// A setting makes no sense.
+    /// A setting is invalid.
     #[error("{0}")]
     Config(String),
-    /// Another process works on the data directory.
+    /// Another process has locked the data directory.
     #[error(
-        "data directory {path} is in use by another agent; stop that one or give this one another --data-dir"
+        "data directory {path} is in use by another agent; stop the other agent or choose a different --data-dir"
     )]
     DataDirInUse {
         /// The directory.
         path: PathBuf,
     },
     /// The data directory cannot be read or written.
-    #[error("{doing} {path}")]
+    #[error("cannot {doing} {path}")]
     DataDir {
-        /// What was tried.
+        /// The operation that failed, as a verb phrase that follows "cannot".
         doing: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The identity file holds something else than an identity.
-    #[error("{path} holds no identity of an agent; move it away to join as a new instance")]
+    /// The identity file cannot be parsed.
+    #[error("{path} is not a valid agent identity file; move it away to join as a new instance")]
     Identity {
         /// The file.
         path: PathBuf,
-        /// What the parser said.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// The runtime asked for is not to be had, or stopped answering while the agent started.
-    #[error("use the {runtime} runtime")]
+    /// The requested runtime is unavailable, or stopped responding during startup.
+    #[error("cannot use the {runtime} runtime")]
     Runtime {
         /// `docker` or `process`.
         runtime: &'static str,
-        /// What the runtime said.
+        /// The runtime's error.
         source: RuntimeError,
     },
     /// The control plane will never accept this agent as it is.
@@ -329,15 +328,15 @@ pub enum AgentError {
     #[error("the control plane refuses this agent: {0}")]
     Removed(String),
     /// No node could be asked to certify this agent.
-    #[error("no node of the token could be used: {0}")]
+    #[error("cannot join through any of the nodes in the token: {0}")]
     Unreachable(String),
-    /// A newer agent speaks for this instance; two must not.
+    /// A newer agent has registered as this instance. An instance can have only one agent.
     #[error("another agent uses this instance's identity: {0}; give each agent its own --data-dir")]
     Superseded(String),
 }
 
 impl AgentError {
-    /// The exit code by which scripts tell these apart.
+    /// The process exit code, by which scripts distinguish these errors.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Config(_) => 64,

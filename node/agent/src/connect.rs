@@ -21,12 +21,12 @@ use crate::dial;
 
 /// The default limit of [`Connect::new`].
 const CONNECT_WAIT: Duration = Duration::from_secs(1);
-/// For DNS, TCP, TLS and a certificate on a bad line. A session tries other nodes meanwhile, so this does not delay a failover.
+/// Timeout for DNS, TCP, TLS and a certificate on a slow link. A session tries other nodes meanwhile, so this does not delay a failover.
 pub(crate) const OPEN_LIMIT: Duration = Duration::from_secs(60);
 /// Pings only end a connection that is dead. A session notices a dead node by its heartbeats.
 const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_WAIT: Duration = Duration::from_secs(60);
-/// Bytes that a node may have in flight. The answer to a heartbeat waits after them.
+/// The HTTP/2 stream window. It is small because a heartbeat response queues after the bytes in flight.
 const WINDOW_BYTES: u32 = 32 << 10;
 
 /// What a connection carries.
@@ -40,7 +40,7 @@ pub(crate) enum Purpose {
     Images,
 }
 
-/// What carries a conversation with one node.
+/// A gRPC transport to one node.
 pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 type Opened = BoxFuture<'static, Result<Wire, Status>>;
@@ -59,7 +59,7 @@ impl fmt::Debug for Connect {
 }
 
 impl Connect {
-    /// By TCP.
+    /// Connects over plain TCP.
     #[must_use]
     pub fn tcp() -> Self {
         Self::tcp_for(Purpose::Control)
@@ -69,7 +69,7 @@ impl Connect {
         Self::new(move |address| tcp(address.to_owned(), purpose)).with_timeout(OPEN_LIMIT)
     }
 
-    /// By anything that opens a wire to an address. An agent waits a second for it, and then drops the future.
+    /// Connects with a custom function. The agent drops the returned future after a timeout of one second.
     pub fn new<F>(connect: impl Fn(&str) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Wire, Status>> + Send + 'static,
@@ -103,7 +103,7 @@ fn unavailable(error: io::Error) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// Over mutual TLS.
+/// Connects to `address` over mutual TLS.
 pub(crate) async fn tls(
     address: &str,
     trust: Trust,
@@ -131,7 +131,7 @@ async fn over(
     purpose: Purpose,
 ) -> Result<Wire, Status> {
     let mut stream = Some(stream);
-    // A session ends with its connection, so there is no second one.
+    // A session ends with its connection, so the channel must not reconnect.
     let connector = service_fn(move |_| {
         ready(
             stream

@@ -1,4 +1,4 @@
-//! Opens a TCP connection to a node over a bad line: slow or absent DNS, a dead address among several, a long round trip, lost packets.
+//! Opens a TCP connection to a node. Tolerates slow or absent DNS, a dead address among several, high latency and packet loss.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,14 +15,14 @@ use tokio::time::{sleep, timeout};
 const REFRESH_WAIT: Duration = Duration::from_millis(200);
 /// RFC 8305's delay before the next address of a name is tried.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
-/// The kernel doubles its pause between SYNs, so a new socket notices sooner that the line is back.
+/// Delay before the addresses are tried again. The kernel doubles its pause between SYNs, so a new socket notices a recovered link sooner.
 const NEXT_ROUND_AFTER: Duration = Duration::from_secs(1);
 const CONNECT_LIMIT: Duration = Duration::from_secs(15);
 
 /// The last answer of DNS for each `host:port`.
 static RESOLVED: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
 
-/// What `address` is known to stand for, without asking DNS.
+/// Returns the cached socket addresses of `address`, without a DNS query.
 pub(crate) fn last_resolved(address: &str) -> Vec<SocketAddr> {
     match address.parse() {
         Ok(literal) => vec![literal],
@@ -30,7 +30,7 @@ pub(crate) fn last_resolved(address: &str) -> Vec<SocketAddr> {
     }
 }
 
-/// A lookup that is abandoned still records its answer.
+/// Resolves `address`, and falls back to the cache if DNS is slow or fails. A late DNS response still updates the cache.
 pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     if address.parse::<SocketAddr>().is_err() {
         let is_known = !last_resolved(address).is_empty();
@@ -57,7 +57,7 @@ pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Starts one attempt after another, and abandons none. Fails once every target has failed.
+/// Races staggered connection attempts and returns the first that succeeds. Fails once every target has failed.
 async fn first_to_accept(targets: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut queue = std::collections::VecDeque::from_iter(targets.iter().copied());
     let mut attempts = FuturesUnordered::new();

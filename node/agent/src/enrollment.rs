@@ -83,7 +83,7 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
     loop {
         let mut failures = Vec::new();
         let enrollment = &enrollment;
-        // A dead node must not delay the others, and a slow line needs all the time that it can get.
+        // The attempts overlap: a dead node must not delay the others, and a slow link needs the full timeout.
         let mut attempts = FuturesUnordered::from_iter(token.addresses.iter().zip(0..).map(
             |(address, place)| async move {
                 sleep(RETRY * place).await;
@@ -110,7 +110,8 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
     }
 }
 
-/// A clone joins with a key of its own. Beside its original, it must not take down the network that the copied table describes.
+/// Removes a clone's copied key, so that it joins with a new key. A clone on its original's machine also drops the copied network
+/// table, so that it does not tear down the original's network.
 fn forget_original(data_dir: &Path, duplicate: Duplicate) -> io::Result<()> {
     if duplicate == Duplicate::OnSameEngine {
         quorate_files::remove_dir(&data_dir.join(crate::network::dataplane::DIRECTORY))?;
@@ -137,7 +138,7 @@ pub fn first_nodes(config: &Config) -> Vec<String> {
 }
 
 impl Connect {
-    /// Mutual TLS, as an agent has it that joins with `token` and keeps its key in `directory`.
+    /// Connects over mutual TLS, as an agent that joins with `token` and keeps its key in `directory`.
     pub fn enrolled(
         directory: &Path,
         token: JoinToken,
@@ -226,7 +227,7 @@ impl Enrollment {
         Connect::new(open).with_timeout(OPEN_LIMIT)
     }
 
-    /// What the cluster said last, unless there is a token that has not been used yet.
+    /// The nodes, cluster and CAs to use: from the token if it is still unused, otherwise from the stored record.
     fn known(&self) -> Joined {
         match (self.record.lock().joined.clone(), &self.token) {
             (Some(joined), token)

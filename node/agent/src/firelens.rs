@@ -1,4 +1,4 @@
-//! Generates the configuration of a FireLens log router, for Fluent Bit or Fluentd. Pure.
+//! Generates the configuration of a FireLens log router, for Fluent Bit or Fluentd. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -193,7 +193,7 @@ fn metadata_filter(dialect: Dialect, router: &ContainerSpec) -> String {
     )
 }
 
-/// A container without options has its output in the included file.
+/// The output section for `container`. It is empty if the container has no options, because the included file then defines the output.
 fn output(
     dialect: Dialect,
     container: &str,

@@ -1,5 +1,5 @@
-//! GPUs by their ids: those that this machine has, and those that a container gets. The control plane only counts them; which
-//! container has which is remembered in the tags of the containers.
+//! Detects the machine's GPUs and allocates them to containers. The control plane only counts GPUs. Each container's `Tag`
+//! records the ids of the GPUs that it holds.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,10 +10,10 @@ use tracing::warn;
 use crate::observe::Observed;
 use crate::runtime::{ContainerSpec, StartError};
 
-/// Where NVIDIA's driver tells of its devices, each in a directory of its own.
+/// The NVIDIA driver has one subdirectory here for each device.
 const DRIVER: &str = "/proc/driver/nvidia/gpus";
 
-/// The ids of the GPUs that NVIDIA's driver shows; none without one.
+/// The ids of the GPUs that the NVIDIA driver lists; empty if there is no driver.
 pub(crate) fn found() -> BTreeSet<String> {
     shown(Path::new(DRIVER))
 }
@@ -28,7 +28,7 @@ fn shown(driver: &Path) -> BTreeSet<String> {
             }
             None => warn!(
                 device = %device.path().display(),
-                "the driver does not tell the id of a GPU: it is not offered unless the setting gpus names it"
+                "the driver reports no id for this GPU; to offer it to tasks, list its id in the setting gpus"
             ),
         }
     }
@@ -51,10 +51,10 @@ pub(crate) fn choose(
     observed: &Observed,
 ) -> Result<Vec<String>, StartError> {
     if let Some(made) = observed.container(&spec.tag.key) {
-        // An agent of before made it and did not come to start it: it has what it was made with.
+        // An earlier agent created the container but did not start it. The container keeps its GPUs.
         return Ok(made.tag.gpus.clone());
     }
-    // Most ask for none, and need not know who holds which.
+    // Most containers need no GPU, so skip the scan of the other containers.
     if spec.gpus == 0 {
         return Ok(Vec::new());
     }
@@ -81,7 +81,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::assigned;
-    use crate::runtime::{Seen, Sighting};
+    use crate::runtime::{ListedContainer, ListedState};
 
     /// The container `main` of the task whose id is made of `digit`, as it is assigned.
     pub(crate) fn asking(digit: &str, gpus: i64) -> ContainerSpec {
@@ -150,16 +150,19 @@ pub(crate) mod tests {
         let seen = |digit: &str, gpu: &str, state| {
             let mut tag = asking(digit, 1).tag;
             tag.gpus = ids(&[gpu]);
-            Sighting {
+            ListedContainer {
                 tag,
                 runtime_id: digit.to_owned(),
                 state,
                 health: None,
             }
         };
-        let listing = vec![seen("1", "a", Seen::Running), seen("2", "c", Seen::Created)];
+        let listing = vec![
+            seen("1", "a", ListedState::Running),
+            seen("2", "c", ListedState::Created),
+        ];
         let mut observed = Observed::default();
-        observed.absorb(listing, Instant::now(), 0);
+        observed.apply_listing(listing, Instant::now(), 0);
         let chosen = |digit: &str| choose(&asking(digit, 1), &offered, &observed);
         assert_eq!(chosen("2"), Ok(ids(&["c"])), "made with it already");
         assert_eq!(chosen("3"), Ok(ids(&["b"])));

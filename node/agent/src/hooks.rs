@@ -1,7 +1,8 @@
 //! Runs the hooks of the agent's settings when the control plane names one.
 //!
-//! A hook may restart the agent or the machine, so it runs detached, and its run is kept in files of `hook/` in the data directory:
-//! `run.json` before it starts, `output`, which its processes keep locked, and `exit` at its end.
+//! A hook may restart the agent or the machine, so it runs detached and its state is kept in `hook/` in the data directory.
+//! `run.json` is written before the hook starts. `output` stays locked while the hook's processes run. `exit` holds the exit
+//! code.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -31,7 +32,7 @@ struct Run {
     boot: String,
 }
 
-/// Starts a hook's run unless it was started before, and reports how it stands.
+/// Starts the requested hook run unless it has already started, and returns its status.
 pub type HookRunner = std::sync::Arc<dyn Fn(&HookRequest) -> HookReport + Send + Sync>;
 
 pub(crate) struct Hooks {
@@ -119,14 +120,14 @@ impl Hooks {
             .map(drop)
     }
 
-    /// `None` while it runs.
+    /// The result of the run, or `None` while the hook is still running.
     fn outcome(&self, run: &Run) -> Option<Result<(), String>> {
-        // In this order: a hook writes its exit code before it releases the lock.
+        // Check the lock first: a hook writes its exit code before it releases the lock.
         let (is_running, code) = (self.is_running(), self.exit_code());
         Some(match code {
             Some(0) => Ok(()),
             Some(KILLED) => Err("it ran out of time, or was killed".to_owned()),
-            // The shutdown that it asked for may have ended it with a signal.
+            // A hook that reboots the machine may be killed by that shutdown, which counts as success.
             None | Some(129..) if run.boot != self.boot => Ok(()),
             Some(code) => Err(format!("it exited with {code}")),
             None if is_running => return None,
@@ -183,7 +184,7 @@ mod tests {
         }
     }
 
-    /// Each poll is by a new agent.
+    /// Each poll uses a new `Hooks`, as if the agent had restarted.
     async fn ended(directory: &Path, line: &str, request: &HookRequest) -> HookReport {
         loop {
             let report = hooks(directory, line).poll(request);

@@ -13,15 +13,15 @@ use crate::runtime::{Port, Protocol};
 
 /// CPU units a core has in ECS.
 const UNITS_PER_CORE: usize = 1024;
-/// How other machines reach this one: what discovery (EC2 and SSM on the API) shows of it.
+/// The attribute with the address at which other machines reach this machine. The EC2 and SSM APIs show it for discovery.
 pub(crate) const ADDRESS: &str = "quorate.address";
 /// The attribute that says why an instance is not on the task network.
 pub(crate) const NETWORK_PROBLEM: &str = "quorate.task-network.problem";
 const MIB: u64 = 1024 * 1024;
-/// Versions of Docker's remote API that task definitions ask for by name; each engine of today speaks them all.
+/// The minor versions of Docker's remote API that task definitions can require. Every current engine supports them all.
 const DOCKER_API_MINORS: std::ops::RangeInclusive<u32> = 17..=44;
 
-/// What an agent registers of the machine it is on: measured once, but for the ports, which are looked up at every registration.
+/// The machine's description for registration. It is measured once, except for the ports in use, which are read at every registration.
 #[derive(Clone, Debug)]
 pub struct Host {
     /// Short name or ARN of the cluster to join.
@@ -36,18 +36,18 @@ pub struct Host {
     pub gpus: BTreeSet<String>,
     /// Host ports never to be given to tasks.
     pub reserved_ports: BTreeSet<u16>,
-    /// Says on which ports something listens at the moment.
+    /// Returns the ports on which some process currently listens.
     pub listening: fn(Protocol) -> BTreeSet<u16>,
-    /// What placement can choose by.
+    /// Instance attributes, which placement constraints can match.
     pub attributes: BTreeMap<String, String>,
     /// `DockerVersion: ...`; empty without Docker.
     pub docker_version: String,
-    /// Host ports for dynamic mappings; where none are named, the choice is the control plane's.
+    /// Host ports for dynamic mappings. If `None`, the control plane chooses the range.
     pub dynamic_ports: Option<PortRange>,
 }
 
 impl Host {
-    /// Measures; what `config` states is believed instead.
+    /// Measures the machine. Values in `config` override the measurements.
     pub(crate) fn measure(config: &Config, runtime: (&str, String)) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let cpu_units = config.cpu.map_or_else(
@@ -131,7 +131,7 @@ impl Host {
         ]
     }
 
-    /// Found and given attributes.
+    /// The detected and the configured attributes.
     pub(crate) fn attributes(&self) -> Vec<wire::Attribute> {
         let pairs = self.attributes.iter();
         pairs
@@ -142,7 +142,7 @@ impl Host {
             .collect()
     }
 
-    /// What this agent is.
+    /// The versions of the agent and of Docker.
     pub(crate) fn version(&self) -> wire::VersionInfo {
         wire::VersionInfo {
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),

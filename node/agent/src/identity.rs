@@ -1,5 +1,8 @@
-//! Who this agent is: the instance id the control plane gave it, kept in a store that outlives it, with where the control plane was last. On a real
-//! machine that is a file in the data directory, together with the lock that keeps a second agent out of it.
+//! The agent's persistent identity: its instance id, its registration token and the last known node addresses. On a real machine
+//! this is a file in the data directory, and a lock keeps a second agent out of that directory.
+//!
+//! Each registration carries a *claim*: an id that changes with the machine's boot or address. The control plane uses claims to
+//! tell an agent from a clone of its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,15 +23,15 @@ use crate::stored::{AssignmentFile, AssignmentStore};
 const EARLIER_CLAIMS_KEPT: usize = 8;
 const FILE: &str = "identity.json";
 
-/// Identities given up are remembered so that what they still run is stopped and, its cleanup wait over, removed; an instance that
-/// is deregistered more often than this within one cleanup wait is not a case.
+/// How many former instance ids are remembered, so that their containers are still stopped and later removed. An instance is not
+/// expected to be deregistered more often than this within one cleanup wait.
 const FORMER_KEPT: usize = 16;
 
-/// The data directory of one agent, held alone while this lives.
+/// An agent's data directory, locked exclusively until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
-    // The lock ends with the file's last handle, so also with a killed process.
+    // The kernel releases the lock when the file is closed, even if the process is killed.
     _lock: File,
 }
 
@@ -63,30 +66,30 @@ impl DataDir {
         &self.path
     }
 
-    /// Where the identity is kept. Use it only while this lives.
+    /// The identity file. Use it only while this `DataDir` holds the lock.
     pub(crate) fn identity(&self) -> IdentityFile {
         IdentityFile(self.path.join(FILE))
     }
 }
 
-/// What keeps an identity. One agent has it at a time.
+/// Durable storage for an identity. Only one agent uses a store at a time.
 pub trait IdentityStore: fmt::Debug + Send + 'static {
-    /// What errors call it.
+    /// The path to show in error messages.
     fn path(&self) -> &Path;
 
-    /// What was stored last; nothing before the first time.
+    /// Returns the stored bytes, or `None` if nothing was stored yet.
     ///
     /// # Errors
     /// If it cannot be read.
     fn load(&self) -> io::Result<Option<Vec<u8>>>;
 
-    /// Keeps `bytes` instead of what it had, the whole of them or none; once this returns they outlive any crash.
+    /// Atomically replaces the stored bytes. They are durable once this returns.
     ///
     /// # Errors
-    /// If they may not be kept.
+    /// If the write failed or may not be durable.
     fn store(&self, bytes: &[u8]) -> io::Result<()>;
 
-    /// What tells this agent from a clone. Without it, the agent's newest session always gets the instance.
+    /// Distinguishes this agent from a clone. With `None`, the newest session always gets the instance.
     fn boot(&self) -> Option<Boot> {
         None
     }
@@ -159,7 +162,7 @@ impl IdentityStore for IdentityFile {
     }
 }
 
-/// What is kept, as JSON. What another version adds is passed over.
+/// The stored JSON record. Unknown fields from other versions are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Record {
@@ -188,9 +191,9 @@ struct Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Nodes {
-    /// What the settings said; others may mean another control plane.
+    /// The addresses that were in the settings. If the settings change, they may point to another control plane.
     configured: BTreeSet<String>,
-    /// Which there were last.
+    /// The last known addresses of the members.
     found: BTreeSet<String>,
     /// The id of their Raft cluster.
     #[serde(default)]
@@ -205,10 +208,10 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Takes the identity out of its store, or makes a nameless one with a registration token of its own.
+    /// Loads the identity, or creates an identity with a new registration token and no instance id.
     ///
     /// # Errors
-    /// If the store fails, or holds something else.
+    /// If the store fails or its content cannot be parsed.
     pub fn load(store: impl IdentityStore) -> Result<Self, AgentError> {
         let path = || store.path().to_owned();
         let found = store.load().map_err(|source| AgentError::DataDir {
@@ -248,12 +251,12 @@ impl Identity {
         &self.record.instance_id
     }
 
-    /// The token that makes the first registration happen once.
+    /// The token that makes the first registration idempotent.
     pub(crate) fn registration_token(&self) -> &str {
         &self.record.registration_token
     }
 
-    /// Every instance id whose containers are this agent's: the present one and those given up.
+    /// The instance ids whose containers this agent manages: its current id and its former ids.
     pub(crate) fn all(&self) -> Vec<String> {
         if self.record.duplicate == Some(Duplicate::OnSameEngine) {
             return Vec::new();
@@ -265,7 +268,7 @@ impl Identity {
             .collect()
     }
 
-    /// Takes the name the control plane gave. True if it is another than before.
+    /// Stores the instance id that the control plane assigned. Returns whether the id changed.
     pub(crate) fn take(&mut self, instance_id: &str) -> Result<bool, AgentError> {
         if self.record.instance_id == instance_id {
             return Ok(false);
@@ -276,7 +279,7 @@ impl Identity {
         Ok(true)
     }
 
-    /// The nodes that there were last, if the settings named the same as now.
+    /// The last known node addresses; empty if the configured addresses have changed since they were stored.
     pub(crate) fn nodes(&self, configured: &[String]) -> Vec<String> {
         let Nodes {
             configured: then,
@@ -290,12 +293,12 @@ impl Identity {
         }
     }
 
-    /// The Raft cluster of [`Self::nodes`], if they are several. One of them may have lost its disk, and must not take this agent from the others.
+    /// The Raft cluster id, if [`Self::nodes`] lists several nodes. A node that has lost its disk must not take this agent from the others.
     pub(crate) fn cluster_of_several(&self, configured: &[String]) -> Option<&str> {
         (self.nodes(configured).len() > 1).then_some(&self.record.nodes.cluster)
     }
 
-    /// Keeps which nodes there are for the next agent here.
+    /// Stores the node addresses for the agent's next start.
     pub(crate) fn remember(
         &mut self,
         configured: &[String],
@@ -326,7 +329,7 @@ impl Identity {
             .collect()
     }
 
-    /// Adds to them.
+    /// Adds `clusters` to the superseded clusters that this agent refuses.
     pub(crate) fn note_superseded(&mut self, clusters: &[Superseded]) -> Result<(), AgentError> {
         let known = self.record.superseded.len();
         self.record.superseded.extend(
@@ -362,7 +365,7 @@ impl Identity {
         }
     }
 
-    /// Reads the identity in a data directory, whose agent may be running. Only for looking at.
+    /// Reads the identity without locking the data directory, whose agent may be running. The caller must not modify the result.
     pub(crate) fn peek(data_dir: &Path) -> Option<Self> {
         let path = Some(data_dir.join(FILE)).filter(|it| it.exists())?;
         Self::load(IdentityFile(path)).ok()
@@ -414,12 +417,12 @@ impl Identity {
         }
     }
 
-    /// A full disk must not keep an agent from its cluster.
+    /// Saves the identity and only logs a failure, because a full disk must not keep an agent from its cluster.
     fn save_or_warn(&self) {
         if let Err(error) = self.save() {
             tracing::warn!(
                 error = crate::runtime::with_causes(&error),
-                "the agent's identity file is out of date"
+                "cannot update the agent's identity file"
             );
         }
     }

@@ -1,7 +1,8 @@
 //! A pull-only registry on loopback, which Docker trusts without any set-up. It reads from the node that has the agent's session, and a download
 //! continues at the next node when that one fails.
 //!
-//! Tasks on the host's network can reach the port. It has no rights of its own: the password of each request is a node's token for one repository.
+//! Tasks on the host's network can reach the port, so the proxy has no credentials of its own. Each request's password is a token
+//! that a node issued for one repository.
 
 use std::convert::Infallible;
 use std::io;
@@ -39,14 +40,14 @@ use crate::runtime::REGISTRY_ADDRESS;
 /// How long a request goes on trying without progress.
 const RETRY_FOR: Duration = Duration::from_secs(90);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// For one message of a node: 128 KiB of each of three layers at about 50 kbit/s.
+/// Timeout for one message from a node. It allows for 128 KiB of each of three layers at about 50 kbit/s.
 const MESSAGE_WAIT: Duration = Duration::from_secs(60);
 const MANIFEST_PIECES_MAX: usize = 8;
 const CONNECTIONS_MAX: usize = 256;
 
 type Response = http::Response<StreamBody<BoxStream<'static, Result<Frame<Bytes>, Status>>>>;
 
-/// It listens from the first pull on.
+/// The loopback registry. It starts listening at the first pull.
 pub(crate) struct ImageProxy {
     /// The port is part of the names of cached images, so the same one is used again if it is free.
     port_file: PathBuf,
@@ -63,7 +64,7 @@ impl ImageProxy {
         }
     }
 
-    /// The one layer of an image that a task may pull.
+    /// Downloads the layer of a single-layer image that `task` is allowed to pull.
     pub(crate) fn layer(
         &self,
         node: crate::node_client::NodeClient,
@@ -255,7 +256,7 @@ fn refusal(status: &Status) -> Response {
     .expect("the head is constant")
 }
 
-/// One blob, from `request.start` on.
+/// A resumable download of one blob, starting at offset `request.start`.
 struct Download {
     nodes: Arc<Nodes>,
     contact: watch::Receiver<Option<Contact>>,
@@ -264,7 +265,7 @@ struct Download {
 }
 
 impl Download {
-    /// Its size and type, and its bytes.
+    /// Starts the download. Returns the blob's size and media type, and a stream of its bytes.
     async fn open(
         nodes: Arc<Nodes>,
         request: PullRequest,
@@ -286,7 +287,7 @@ impl Download {
         Ok((head, content.boxed()))
     }
 
-    /// The next message, or the next one with data.
+    /// Receives the next message, reconnecting after failures. With `needs_data`, messages without data are skipped.
     async fn next(&mut self, needs_data: bool) -> Result<Pulled, Status> {
         let began = Instant::now();
         loop {

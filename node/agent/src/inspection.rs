@@ -1,5 +1,5 @@
-//! What heartbeats say of the machine itself: its faults, and the copies of sticky volumes on its disk. It also carries out the
-//! node's orders for those copies.
+//! Inspects the machine for the agent's heartbeats: its faults, and the copies of sticky volumes on its disk. Also carries out
+//! the node's orders to mark or delete those copies. A *mark* records whether a copy was written to or superseded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -26,7 +26,7 @@ pub(crate) struct Inspection {
     known: Mutex<Known>,
     /// The orders or the volumes in use have changed.
     volumes_changed: Notify,
-    /// The copies were listed after such a change.
+    /// Notified when the copies have been listed after a change, so that they are measured again.
     listing_changed: Notify,
 }
 
@@ -116,7 +116,7 @@ impl Inspection {
         self.volumes_changed.notify_one();
     }
 
-    /// Takes what the last heartbeat of the node said. Returns whether the orders are new.
+    /// Stores the orders from the node's latest heartbeat. Returns whether they changed.
     pub(crate) fn take_orders(&self, orders: Option<VolumeOrders>) -> bool {
         let mut known = self.known.lock();
         let are_new = known.orders != orders;
@@ -143,12 +143,12 @@ impl Inspection {
         known.usage = Some((assignments_index, in_use));
     }
 
-    /// A container with a sticky volume has started, or a step of a job has ended, and may have created a copy.
+    /// Triggers a new listing, because a container start or a job step may have created a copy.
     pub(crate) fn note_start(&self) {
         self.volumes_changed.notify_one();
     }
 
-    /// The background work, until it is dropped.
+    /// Runs the background checks until the future is dropped.
     pub(crate) async fn run<R: Runtime>(self: Arc<Self>, runtime: Arc<R>) -> Infallible {
         tokio::select! {
             never = self.check_machine(&*runtime) => never,
@@ -180,7 +180,7 @@ impl Inspection {
                 if let Err(error) = supersede_all(runtime).await {
                     warn!(
                         error = with_causes(&error),
-                        "the cloned volumes are not marked yet"
+                        "cannot mark the cloned volumes as superseded; will retry"
                     );
                 }
                 continue;
@@ -197,7 +197,7 @@ impl Inspection {
                         self.listing_changed.notify_one();
                     }
                 }
-                Err(error) => debug!(error = with_causes(&error), "volumes not listed"),
+                Err(error) => debug!(error = with_causes(&error), "cannot list the volumes"),
             }
             let instance_id = self.known.lock().instance_id.clone();
             // A restored state may not know the copy that is most worth keeping.
@@ -212,7 +212,7 @@ impl Inspection {
         }
     }
 
-    /// Measuring can take minutes, and must not delay a mark for which a move waits.
+    /// Measures the copies in a separate loop. Measuring can take minutes, and must not delay a mark that a volume move waits for.
     async fn measure_volumes(&self, runtime: &impl Runtime) -> Infallible {
         loop {
             let _ = timeout(MEASURE_EVERY, self.listing_changed.notified()).await;

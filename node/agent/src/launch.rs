@@ -18,7 +18,7 @@ use crate::runtime::{
 use crate::s3::{S3, parse_environment_file};
 use crate::{firelens, runtime};
 
-/// Starts containers. Clones share everything.
+/// Prepares and starts containers.
 pub(crate) struct Launcher<R> {
     pub(crate) runtime: Arc<R>,
     pub(crate) node: NodeClient,
@@ -174,7 +174,7 @@ impl<R: Runtime> Launcher<R> {
         proxy: &ImageProxy,
     ) -> Result<Pulled, StartError> {
         let (key, written) = (&spec.tag.key, spec.image.clone());
-        let failed = |why| StartError::CannotPull(format!("pull {written}: {why}"));
+        let failed = |why| StartError::CannotPull(format!("cannot pull {written}: {why}"));
         let mut grant = self
             .node
             .request(key.task, Kind::Image(key.container.clone()))
@@ -185,7 +185,7 @@ impl<R: Runtime> Launcher<R> {
         let port = proxy
             .port()
             .await
-            .map_err(|error| failed(format!("listen on loopback: {error}")))?;
+            .map_err(|error| failed(format!("cannot listen on loopback: {error}")))?;
         spec.image = format!("{}:{port}/{repository}@{digest}", runtime::REGISTRY_ADDRESS);
         spec.resolved.login = Some(RegistryLogin {
             username: "agent".to_owned(),
@@ -198,7 +198,7 @@ impl<R: Runtime> Launcher<R> {
         Ok(pulled)
     }
 
-    /// The first task of a deployment to pull an image decides its digest. A task that pulled another one pulls again.
+    /// Pulls the image. The first task of a deployment to pull it pins the digest. A task that got a different digest pulls again.
     async fn pull(&self, spec: &mut ContainerSpec) -> Result<Pulled, StartError> {
         if !spec.pinned_digest.is_empty() {
             spec.image = runtime::with_digest(&spec.image, &spec.pinned_digest);

@@ -1,4 +1,4 @@
-//! What an earlier installation, or the original of a clone, has left on this machine. `quorate join` and `quorate doctor` print it.
+//! Finds what an earlier installation, or the original of a clone, has left on this machine, for `quorate join` and `quorate doctor`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,7 +10,7 @@ use crate::network::dataplane;
 use crate::runtime::{Docker, Runtime as _};
 use crate::session::DUPLICATE_ADVICE;
 
-/// Each finding with its fix. It changes nothing.
+/// Returns a description and a suggested fix for each leftover. Changes nothing.
 pub async fn leftovers(config: &Config) -> Vec<(String, String)> {
     let identity = Identity::peek(&config.data_dir);
     // Without the right to read the identity, everything would look foreign.

@@ -1,10 +1,21 @@
-//! quorate-agent: the process on every container instance. It joins a cluster through any node, runs what it is assigned, and
-//! reports what it sees.
+//! The agent, which runs on every container instance. It joins a cluster through any control-plane node, runs the tasks assigned
+//! to it and reports their state. While the control plane is unreachable, tasks keep running and service tasks are restarted when
+//! they exit.
 //!
-//! `plan` decides and is pure; `observe` and `assigned` are what it decides from; `session` talks, `runtime` does, `agent` is the
-//! loop around them, and `start` puts it on a real machine. [`run_in`] is the same loop in surroundings of one's own choice.
-//! Without a control plane the tasks go on, and the tasks of services are restarted when they exit.
-//! Nothing of the control plane's own crates is used here but `quorate-proto`, `quorate-pki` and `quorate-logstore`.
+//! # Where to start
+//! Read `agent`, the event loop, first. It passes the desired state (`assigned`) and the actual state (`observe`) to the pure
+//! planner (`plan`), and executes the resulting actions through a [`runtime`]. `session` talks to the control plane. [`run`]
+//! starts the loop on a real machine, and [`run_in`] starts it with injected dependencies, as simulations do.
+//!
+//! # Terms
+//! - *Full set*: the complete list of an instance's assignments at one Raft index. Later changes arrive as deltas.
+//! - *Fencing index*: the Raft index of a task's assignment.
+//! - *Tag*: the metadata stored with each container, from which a restarted agent rebuilds its state.
+//! - *Touched task*: a task that has changed, and that the loop's next turn must process.
+//! - *Task network*: the VXLAN overlay that connects tasks across instances.
+//! - *Sticky volume*: a volume that ties its tasks to the instance with its data. A *copy* is one generation of that data on one machine.
+//!
+//! The only control-plane crates that the agent uses are `quorate-proto`, `quorate-pki` and `quorate-logstore`.
 
 mod addresses;
 mod agent;

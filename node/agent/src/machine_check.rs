@@ -10,17 +10,17 @@ use crate::network::probe::{self, BlockedHop, HostFirewall, HostPort, Site};
 use crate::runtime::{Docker, with_causes};
 use crate::{metadata, network};
 
-/// Each takes two sockets.
+/// Limits the ports that are probed, because each probe takes two sockets.
 const TARGET_PORTS_MAX: usize = 100;
 
 /// What probe containers found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskProbes {
-    /// None can run here, for this reason.
+    /// Probe containers cannot run on this machine, for the given reason.
     NotRun(String),
     /// A container or its link could not be created.
     Failed(String),
-    /// They ran, and got no answer on these hops.
+    /// The probes ran. The list holds the network hops that did not respond.
     Ran(Vec<BlockedHop>),
 }
 

@@ -10,7 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::runtime::TaskId;
 
-/// A node answers within four seconds, and a bad line adds its share. A request is also repeated when its session ends.
+/// Timeout before a retry. A node responds within four seconds, plus the delay of a slow link. A request is also retried when its
+/// session ends.
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Requests that wait for the session; further callers wait for room.

@@ -6,10 +6,11 @@ use tonic::Status;
 use crate::connect::{Connect, Wire};
 use crate::monitor::{Contact, Monitor};
 
+/// Caches the connection, and replaces it when the node's address changes.
 pub(crate) struct Nodes {
     connect: Connect,
     pub(crate) contact: watch::Receiver<Option<Contact>>,
-    /// With its address.
+    /// The cached connection, with the address of its node.
     pub(crate) wire: Mutex<Option<(String, Wire)>>,
 }
 

@@ -1,4 +1,5 @@
-//! The address at which other machines reach this one. It is the attribute `quorate.address`, and follows the machine unless a setting names it.
+//! Tracks the address at which other machines reach this machine (the attribute `quorate.address`). Unless the address is
+//! configured, it is detected again when the machine's network changes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -16,7 +17,7 @@ pub(crate) enum OwnAddress {
     Given,
     /// A setting names the address. Its interface, such as a tunnel, may come up after the agent.
     Configured { is_local: bool },
-    /// It is the machine's address on the route to the nodes.
+    /// The address is the machine's source address on the route to the nodes.
     Detected,
 }
 

@@ -1,5 +1,5 @@
-//! What the control plane still has to be told. Reports follow each other without waiting, up to a few; what changes after that goes into the next together.
-//! So a long absence costs memory for a few reports, whatever happened in it.
+//! Tracks which task changes still have to be reported to the control plane. A few reports can be in flight at once. Further
+//! changes are merged into the next report, so memory stays bounded during a long outage.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,36 +8,36 @@ use quorate_proto::agent as wire;
 
 use crate::runtime::TaskId;
 
-/// Reports without an acknowledgement, at most. The last of them is acknowledged at once, the others with a heartbeat.
-const UNDER_WAY: usize = 8;
+/// The maximum number of unacknowledged reports. The node acknowledges the last of them at once, and earlier reports with a heartbeat.
+const IN_FLIGHT_MAX: usize = 8;
 /// Encoded size at which a report is cut; the remaining tasks go into the next. Nodes of the first release take 4 MiB.
 const REPORT_BYTES: usize = 1 << 20;
 
-/// The state of reporting within one session. Nothing that is said gets lost while that lasts.
+/// The reporting state of one session. Reports are never lost within a session.
 #[derive(Debug, Default)]
 pub(crate) struct Reporter {
     seq: u64,
-    /// What the control plane was told of each task last.
-    told: BTreeMap<TaskId, wire::TaskObserved>,
-    /// Tasks that were touched since the last report was made. Of others there is nothing new to say.
-    untold: BTreeSet<TaskId>,
+    /// The last reported state of each task.
+    reported: BTreeMap<TaskId, wire::TaskObserved>,
+    /// The tasks that may have changed since the last report.
+    unreported: BTreeSet<TaskId>,
     /// Reports that are not acknowledged, by number, with the tasks that they say are STOPPED.
-    under_way: VecDeque<(u64, Vec<TaskId>)>,
+    in_flight: VecDeque<(u64, Vec<TaskId>)>,
     /// The tasks that wait for proof of a leader, each with the number of the report whose commit is that proof.
     probes: BTreeMap<TaskId, Option<u64>>,
-    /// The node has sent its full set, and not yet had ours.
+    /// The node has sent its full set, so the next report must cover all tasks.
     owes_full: bool,
-    /// Before the full set nothing is said.
+    /// Whether the node's full set has arrived. Nothing is reported before that.
     is_open: bool,
 }
 
 impl Reporter {
-    /// A session begins, or ended: all that was said in an earlier one counts for nothing.
-    pub(crate) fn start_over(&mut self) {
+    /// Resets the state when a session begins or ends. Reports of an earlier session do not count.
+    pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
-    /// The node has sent a full set; it gets one in return.
+    /// Enables reporting after the node's full set has arrived. The first report covers all tasks.
     pub(crate) fn open(&mut self) {
         self.is_open = true;
         self.owes_full = true;
@@ -56,7 +56,7 @@ impl Reporter {
         answered.map(|(task, _)| task).collect()
     }
 
-    /// The report to send now, if any. `current` says what the given tasks amount to now, or all where none are given.
+    /// The report to send now, if any. `current` returns the state of the given tasks, or of all tasks for `None`.
     pub(crate) fn next(
         &mut self,
         touched: BTreeSet<TaskId>,
@@ -66,19 +66,19 @@ impl Reporter {
             // The full set will be answered with all tasks.
             return None;
         }
-        self.untold.extend(touched);
-        if self.under_way.len() == UNDER_WAY {
+        self.unreported.extend(touched);
+        if self.in_flight.len() == IN_FLIGHT_MAX {
             return None;
         }
         let full = std::mem::take(&mut self.owes_full);
-        let untold = std::mem::take(&mut self.untold);
-        let mut tasks = current((!full).then_some(&untold));
-        for gone in untold.iter().filter(|id| !tasks.contains_key(*id)) {
-            self.told.remove(gone);
+        let unreported = std::mem::take(&mut self.unreported);
+        let mut tasks = current((!full).then_some(&unreported));
+        for gone in unreported.iter().filter(|id| !tasks.contains_key(*id)) {
+            self.reported.remove(gone);
         }
         tasks.retain(|id, observed| {
-            let is_known = match self.told.get(id) {
-                Some(told) => told == observed,
+            let is_known = match self.reported.get(id) {
+                Some(reported) => reported == observed,
                 None => is_as_assigned(observed),
             };
             full || !is_known || self.probes.get(id) == Some(&None)
@@ -88,7 +88,7 @@ impl Reporter {
             let fits = bytes < REPORT_BYTES;
             bytes += observed.encoded_len();
             if !fits {
-                self.untold.insert(*id);
+                self.unreported.insert(*id);
             }
             fits
         });
@@ -107,26 +107,26 @@ impl Reporter {
         }
         let stopped = tasks.iter().filter(|(_, task)| task.status == "STOPPED");
         let stopped = stopped.map(|(id, _)| *id).collect();
-        self.under_way.push_back((self.seq, stopped));
+        self.in_flight.push_back((self.seq, stopped));
         let report = wire::Report {
             seq: self.seq,
             tasks: tasks.values().cloned().collect(),
-            full: full && self.untold.is_empty(),
-            goes_on: self.under_way.len() < UNDER_WAY && !has_probe,
+            full: full && self.unreported.is_empty(),
+            goes_on: self.in_flight.len() < IN_FLIGHT_MAX && !has_probe,
         };
-        self.told.extend(tasks);
+        self.reported.extend(tasks);
         Some(report)
     }
 
-    /// The node has committed the reports up to `seq`. Gives the tasks that it now knows as STOPPED.
+    /// Records that the reports up to `seq` are committed. Returns the tasks that they reported as STOPPED.
     pub(crate) fn acknowledge(&mut self, seq: u64) -> Vec<TaskId> {
-        let later = self.under_way.partition_point(|(number, _)| *number <= seq);
-        let committed = self.under_way.drain(..later);
+        let later = self.in_flight.partition_point(|(number, _)| *number <= seq);
+        let committed = self.in_flight.drain(..later);
         committed.flat_map(|(_, stopped)| stopped).collect()
     }
 }
 
-/// True where nothing has come of the task yet. The control plane takes that for granted of what it assigns, and saying so would cost an entry in its log.
+/// Whether the task has made no progress yet. The control plane assumes this state, so reporting it would waste a Raft log entry.
 fn is_as_assigned(observed: &wire::TaskObserved) -> bool {
     let is_nothing = |container: &wire::ContainerObserved| {
         container.status == "PENDING" && container.runtime_id.is_empty()
@@ -143,7 +143,7 @@ mod tests {
         TaskId::parse(&digit.repeat(32)).unwrap()
     }
 
-    /// What tasks amount to, each named by a digit, as far as it is asked for.
+    /// A stand-in for the current state of the requested tasks. Each task is named by a digit.
     fn tasks(
         all: &[(&str, &str)],
     ) -> impl FnOnce(Option<&BTreeSet<TaskId>>) -> BTreeMap<TaskId, wire::TaskObserved> {
@@ -170,11 +170,11 @@ mod tests {
         let first = reporter.next(BTreeSet::new(), tasks(&[("a", "PENDING")]));
         let first = first.unwrap();
         assert_eq!((first.seq, first.full, first.tasks.len()), (1, true, 1));
-        for seq in 2..=UNDER_WAY as u64 {
+        for seq in 2..=IN_FLIGHT_MAX as u64 {
             let status = if seq % 2 == 0 { "STOPPED" } else { "RUNNING" };
             let next = reporter.next(touched(), tasks(&[("a", status)])).unwrap();
             assert_eq!((next.seq, next.full), (seq, false));
-            assert_eq!(next.goes_on, seq < UNDER_WAY as u64);
+            assert_eq!(next.goes_on, seq < IN_FLIGHT_MAX as u64);
         }
         let beyond = reporter.next(touched(), tasks(&[("a", "RUNNING")]));
         assert!(beyond.is_none(), "as many are under way as may be");
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(reporter.acknowledge(3), [id("a")]);
         let next = reporter.next(BTreeSet::new(), tasks(&[("a", "RUNNING")]));
         let next = next.unwrap();
-        assert_eq!((next.seq, next.tasks.len()), (UNDER_WAY as u64 + 1, 1));
+        assert_eq!((next.seq, next.tasks.len()), (IN_FLIGHT_MAX as u64 + 1, 1));
         let again = reporter.next(touched(), tasks(&[("a", "RUNNING")]));
         assert!(again.is_none(), "nothing new");
     }
@@ -197,10 +197,10 @@ mod tests {
         reporter.acknowledge(1);
         let nothing = reporter.next(touched(), tasks(&[("a", "PENDING")]));
         assert!(nothing.is_none());
-        let told = reporter
+        let reported = reporter
             .next(touched(), tasks(&[("a", "RUNNING")]))
             .unwrap();
-        assert_eq!((told.full, told.tasks.len()), (false, 1));
+        assert_eq!((reported.full, reported.tasks.len()), (false, 1));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::config::{AgentError, Config};
 
-/// The kernel takes about 2 MiB of environment for one process.
+/// The size limit for an object. The kernel allows about 2 MiB of environment for one process.
 const OBJECT_MAX_BYTES: usize = 1 << 20;
 const REQUEST_WAIT: Duration = Duration::from_secs(30);
 /// What Signature Version 4 encodes in a key.
@@ -59,7 +59,7 @@ impl S3 {
         let object = arn
             .split_once(":::")
             .and_then(|(_, path)| path.split_once('/'));
-        // Both become part of a URL, which must stay on the endpoint.
+        // The bucket and the key become part of a URL, which must not escape from the endpoint.
         let is_safe = |(bucket, key): &(&str, &str)| {
             bucket
                 .bytes()
@@ -103,7 +103,7 @@ fn credential() -> Option<AwsCredential> {
     })
 }
 
-/// The library's own `get` needs a `Content-Length`, which an endpoint behind a proxy may not send.
+/// Downloads the object. The S3 library's `get` needs a `Content-Length`, which an endpoint behind a proxy may not send.
 async fn get(request: HttpRequest) -> Result<Bytes, String> {
     let connector = HttpsConnectorBuilder::new()
         .with_tls_config(quorate_pki::web_client_config(&[]))

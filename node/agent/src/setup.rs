@@ -1,4 +1,4 @@
-//! Parses the JSON options of an assignment, and derives what its containers share and which of them wait for which.
+//! Parses the JSON options of an assignment, and derives the task's shared settings and the implicit dependencies between its containers.
 
 use quorate_proto::agent as wire;
 use serde::de::DeserializeOwned;
@@ -17,7 +17,7 @@ pub(crate) fn parse(
         .map(|one| json(&one.options_json));
     let mut containers: Vec<ContainerOptions> = containers.collect::<Result<_, _>>()?;
     let firelens = firelens(assignment, &containers);
-    // As with Amazon's agent, nobody waits for a router that has dependencies of its own.
+    // As with Amazon's agent, containers do not wait for a log router that has dependencies of its own.
     let is_free =
         |one: &ContainerOptions| one.firelens_configuration.is_none() || one.depends_on.is_empty();
     let awaited_router = firelens.as_ref().filter(|_| containers.iter().all(is_free));

@@ -1,4 +1,4 @@
-//! An agent on a real machine: its data directory, its runtime, its network and its clock.
+//! Starts an agent on a real machine: validates the settings, locks the data directory, selects the runtime and joins the task network.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ use crate::node_wire::Nodes;
 use crate::own_address::OwnAddress;
 use crate::runtime::choice::{self, Selected};
 use crate::runtime::{
-    Docker, Process, Release, Runtime, RuntimeError, Seen, StopSignal, with_causes,
+    Docker, ListedState, Process, Release, Runtime, RuntimeError, StopSignal, with_causes,
 };
 use crate::s3::S3;
 use crate::stored::AssignmentFile;
 
-/// A killed container is gone in far less than this many times the pause below.
+/// How often `clean` polls for killed containers to exit. They normally need far fewer polls.
 const CLEAN_TRIES: u32 = 100;
 const CLEAN_AGAIN: Duration = Duration::from_millis(50);
 
@@ -41,8 +41,8 @@ const ATTRIBUTE_MAX_CHARS: usize = 255;
 /// Pause between attempts to reach an engine that is down when the agent starts.
 const ENGINE_RETRY: Duration = Duration::from_secs(1);
 
-/// Runs an agent until `shutdown`, or until it must not go on. Its tasks run on in either case. `turn` is as for [`run_in`](crate::run_in),
-/// and is also called while the agent waits for its Docker engine.
+/// Runs an agent until `shutdown` or a fatal error. Its tasks keep running in either case. `turn` is the watchdog callback of
+/// [`run_in`](crate::run_in), and is also called while the agent waits for its Docker engine.
 pub async fn run(
     mut config: Config,
     shutdown: CancellationToken,
@@ -87,7 +87,7 @@ pub async fn run(
         Selected::Docker(docker) => {
             identity.record_runtime(RuntimeChoice::Docker)?;
             add_docker_services(&mut services, &config, &docker, connect).await;
-            let environment = here(*docker, &config, nodes, identity);
+            let environment = local_environment(*docker, &config, nodes, identity);
             let running = run_on_docker(environment, &config, services, port, shutdown, turn);
             Box::pin(running).await
         }
@@ -96,7 +96,7 @@ pub async fn run(
             info!(%why, "running tasks as processes");
             let process = processes(directory.path())?;
             add_process_services(&mut services, &config, &process, connect);
-            let mut environment = here(process, &config, nodes, identity);
+            let mut environment = local_environment(process, &config, nodes, identity);
             let why = "the agent runs tasks as processes, not with Docker".to_owned();
             without_network(&config, &mut environment.host, why)?;
             Box::pin(run_with(environment, services, shutdown, turn)).await
@@ -142,7 +142,7 @@ fn add_process_services(
     connect: impl Fn(Purpose) -> Connect,
 ) {
     if !process.has_limits() {
-        warn!("no cgroup can be made here: processes run without limits of memory and CPU");
+        warn!("cannot create cgroups on this machine, so tasks run without memory and CPU limits");
     }
     services.monitor = Some(Monitor::new(
         config,
@@ -165,7 +165,7 @@ async fn add_docker_services(
     services.has_remote_engine = !docker.is_local();
 }
 
-/// Those that do not depend on the runtime, and the port of the metadata endpoint.
+/// Creates the services that do not depend on the runtime. Also returns the port of the metadata endpoint.
 fn services(config: &Config, has_key: bool, s3: Option<S3>) -> Result<(Services, u16), AgentError> {
     let metadata = Endpoint::open(
         &config.data_dir,
@@ -194,7 +194,7 @@ fn services(config: &Config, has_key: bool, s3: Option<S3>) -> Result<(Services,
     ))
 }
 
-/// The inner error says why the instance stays off the task network.
+/// Joins the task network. The inner error is not fatal, and says why the instance cannot join.
 async fn join_network(
     environment: &mut Environment<Docker>,
     config: &Config,
@@ -268,7 +268,7 @@ fn check(config: &Config) -> Result<(), AgentError> {
             .any(|(name, line)| !is_id(name) || line.trim().is_empty())
     {
         return Err(AgentError::Config(format!(
-            "hooks: at most {HOOKS_MAX}, each with a command and a name of up to 64 letters, digits and hyphens"
+            "the setting hooks is invalid: it allows at most {HOOKS_MAX} hooks, each with a command and a name of up to 64 letters, digits and hyphens"
         )));
     }
     match config
@@ -283,7 +283,7 @@ fn check(config: &Config) -> Result<(), AgentError> {
     }
 }
 
-/// The first release recorded no runtime. Only its process runtime created `containers` in the data directory.
+/// Infers the runtime of a first-release data directory, which has no record of it. Only the process runtime created `containers`.
 fn runtime_of_first_release(
     config: &Config,
     identity: &Identity,
@@ -302,7 +302,7 @@ fn runtime_of_first_release(
     }
 }
 
-/// Another runtime would not see the instance's containers, and would report running tasks as stopped.
+/// Rejects a change of runtime. Another runtime would not see the instance's containers, and would report running tasks as stopped.
 fn keep_runtime(
     wanted: RuntimeChoice,
     recorded: Option<RuntimeChoice>,
@@ -345,8 +345,8 @@ async fn select(
     }
 }
 
-/// This machine, as `config` describes it.
-fn here<R: Runtime>(
+/// Builds the `Environment` for this machine from `config`.
+fn local_environment<R: Runtime>(
     runtime: R,
     config: &Config,
     (nodes, connect): (Addresses, Connect),
@@ -395,8 +395,8 @@ fn processes(data_dir: &Path) -> Result<Process, AgentError> {
     })
 }
 
-/// Ends and removes every container of the agent that `config` describes, which must not be running; those that are kept to be read
-/// too. Says how many there were.
+/// Kills and removes all containers of the agent that `config` describes, including ended containers. The agent must not be
+/// running. Returns the number of containers removed.
 pub async fn clean(config: &Config) -> Result<usize, AgentError> {
     let directory = DataDir::open(&config.data_dir)?;
     let mut identity = Identity::load(directory.identity())?;
@@ -437,10 +437,8 @@ async fn end_all<R: Runtime>(runtime: &R, instances: &[String]) -> Result<usize,
         runtime.keep_volume_copies(instance, &[]).await?;
     }
     let all = runtime.list(instances).await?;
-    for sighting in &all {
-        runtime
-            .signal(&sighting.runtime_id, StopSignal::Kill)
-            .await?;
+    for entry in &all {
+        runtime.signal(&entry.runtime_id, StopSignal::Kill).await?;
     }
     for _ in 0..CLEAN_TRIES {
         let left = runtime.list(instances).await?;
@@ -450,16 +448,16 @@ async fn end_all<R: Runtime>(runtime: &R, instances: &[String]) -> Result<usize,
             }
             return Ok(all.len());
         }
-        for sighting in left
+        for entry in left
             .iter()
-            .filter(|sighting| sighting.state != Seen::Running)
+            .filter(|entry| entry.state != ListedState::Running)
         {
-            runtime.remove(&sighting.runtime_id).await?;
+            runtime.remove(&entry.runtime_id).await?;
         }
         tokio::time::sleep(CLEAN_AGAIN).await;
     }
     Err(RuntimeError::System {
-        doing: "end all containers".to_owned(),
+        doing: "stop and remove all containers".to_owned(),
         source: std::io::Error::from(std::io::ErrorKind::TimedOut),
     })
 }

@@ -1,7 +1,7 @@
-//! The agent's assignments on its disk, from which it restarts services after a reboot while it reaches no leader.
+//! Persists the agent's assignments, so that it can restart services after a reboot even if no leader is reachable.
 //!
-//! The file is written in the background. The agent reports nothing while the file still has a task that must not run any more, so a task whose
-//! stop the cluster knows is never restarted.
+//! The file is written in the background. The agent sends no reports while the file still lists a stopped task. A reboot
+//! therefore never restarts a task that the cluster knows to be stopped.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -22,13 +22,13 @@ use tracing::warn;
 
 use crate::runtime::TaskId;
 
-/// The least time between two writes for which no report waits.
+/// The minimum time between writes, unless a report is waiting for the write.
 const PAUSE: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// What keeps an agent's assignments.
+/// Durable storage for an agent's assignments.
 pub trait AssignmentStore: fmt::Debug + Send + Sync + 'static {
-    /// What was stored last; empty before the first time.
+    /// Returns the stored bytes, which are empty if nothing was stored yet.
     fn load(&self) -> io::Result<Vec<u8>>;
 
     /// Replaces the content atomically and durably. After a failure, the old content should be gone.
@@ -59,7 +59,7 @@ impl AssignmentStore for AssignmentFile {
 
     fn store(&self, bytes: Vec<u8>) -> BoxFuture<'static, io::Result<()>> {
         let file = Self(self.0.clone());
-        // A file can be removed from a full disk.
+        // If the write fails, remove the outdated file. That works even on a full disk.
         let write = move || {
             quorate_files::write_private(&file.0, &bytes)
                 .or_else(|error| file.remove().and(Err(error)))
@@ -68,7 +68,7 @@ impl AssignmentStore for AssignmentFile {
     }
 }
 
-/// Shared by the agent's loop, its session and the writer.
+/// The in-memory copy of the file, shared by the agent's loop, its session and the background writer.
 #[derive(Default)]
 pub(crate) struct Stored {
     store: Option<Arc<dyn AssignmentStore>>,
@@ -82,7 +82,7 @@ pub(crate) struct Stored {
 #[derive(Default)]
 struct Content {
     record: StoredAssignments,
-    /// How many assignments were removed from `record`, and how many of those from the disk.
+    /// The number of assignments removed from `record`. `stops_written` counts the removals that have reached the disk.
     stops: u64,
     stops_written: u64,
     /// Why the disk still has an older record.
@@ -157,13 +157,13 @@ impl Stored {
         content.stops_written < content.stops
     }
 
-    /// Why the agent cannot report. The cluster treats that like a runtime that is down, and so takes no task for stopped.
+    /// The write error that blocks reports. The cluster treats it like a runtime outage, and so does not assume that any task has stopped.
     pub(crate) fn blocking_error(&self) -> Option<String> {
         let error = self.content.lock().stale_error.clone();
         error.filter(|_| self.lacks_stop())
     }
 
-    /// The age of the disk, by which the cluster notices a rollback.
+    /// The last cluster time stored on this disk, by which the cluster detects that the disk was rolled back.
     pub(crate) fn cluster_time_ms(&self) -> u64 {
         self.content.lock().record.cluster_time_ms
     }

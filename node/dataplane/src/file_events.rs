@@ -9,7 +9,7 @@ use tokio::net::unix::pipe::Receiver;
 pub(crate) struct FileEvents(Receiver);
 
 impl FileEvents {
-    /// A directory stands for its files. Fails when the user has no inotify instance left.
+    /// Watches `paths`. Watching a directory covers its files. Fails if the user has no inotify instance left.
     pub(crate) fn watch(paths: &[&Path]) -> io::Result<Self> {
         let events = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
         for path in paths {
@@ -19,11 +19,11 @@ impl FileEvents {
                 WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::MOVED_TO | WatchFlags::DELETE,
             )?;
         }
-        // It is read like a pipe.
+        // An inotify descriptor can be read like a pipe.
         Receiver::from_owned_fd_unchecked(events).map(Self)
     }
 
-    /// Until there was a change since the last call.
+    /// Waits until a file has changed since the last call.
     pub(crate) async fn changed(&self) -> io::Result<()> {
         self.0.readable().await?;
         while self.0.try_read(&mut [0; 4096]).is_ok() {}

@@ -1,7 +1,8 @@
-//! A floating address, which the machines of one LAN pass among themselves by ARP alone, so it needs no quorum.
+//! A floating IP address that fails over between the machines of one LAN. The election uses only ARP, so it needs no quorum.
 //!
-//! The holder announces it twice a second. Whoever has heard nothing for two seconds, also in answer to its probes, takes it. Of two holders the
-//! one with the lower MAC address stays. The kernel removes the address when it is not renewed, so it leaves with a dead process.
+//! The holder announces the address twice a second. A machine takes the address after two seconds without an announcement or a
+//! reply to its probes. If there are two holders, the lower MAC address wins. The kernel removes the address unless it is
+//! renewed, so a dead process releases it.
 
 use std::convert::Infallible;
 use std::io;
@@ -37,7 +38,7 @@ enum Step {
     Announce,
 }
 
-/// One machine's part in the election. Pure.
+/// One machine's part in the election. Does no I/O.
 struct Candidate {
     mac: Mac,
     is_holder: bool,
@@ -47,10 +48,10 @@ struct Candidate {
 
 impl Candidate {
     fn step(&mut self, now: Instant) -> Step {
-        // Machines take the address at different times, so that the first is heard by the others.
-        let patience = TAKE_AFTER + TICK * u32::from(self.mac[5] % 8);
+        // Stagger the timeout by MAC address, so that the other machines hear the first claim in time.
+        let takeover_delay = TAKE_AFTER + TICK * u32::from(self.mac[5] % 8);
         let (silence, was_holder) = (now - self.heard_at, self.is_holder);
-        self.is_holder |= silence >= patience;
+        self.is_holder |= silence >= takeover_delay;
         let is_due = self.is_holder != was_holder
             || self.sent_at.is_none_or(|at| now - at >= ANNOUNCE_EVERY);
         if !is_due || !self.is_holder && silence < PROBE_AFTER {
@@ -64,7 +65,7 @@ impl Candidate {
         }
     }
 
-    /// Another machine uses the address. Returns whether this one has to remove it.
+    /// Records that the machine `other` uses the address. Returns whether this machine must give it up.
     fn hear(&mut self, other: Mac, now: Instant) -> bool {
         self.heard_at = now;
         let yields = self.is_holder && other < self.mac;
@@ -145,7 +146,7 @@ impl FloatingAddress {
             Some(Protocol::from(i32::from(ETHERTYPE_ARP.to_be()))),
         )?;
         nix::sys::socket::bind(socket.as_raw_fd(), &link)?;
-        // A predecessor's address is taken over as it is.
+        // If the previous data-plane process holds the address, keep holding it.
         let is_held = Arc::new(own.next().is_some().into());
         Ok(Self {
             address,
@@ -193,7 +194,7 @@ impl FloatingAddress {
                 .replace()
         };
         loop {
-            // Frames first: after a pause of this process they are newer than its idea of the silence.
+            // Read frames first. After this process was paused, queued frames may show that the holder is still alive.
             tokio::select! {
                 biased;
                 read = self.socket.recv(&mut frame) => {
@@ -224,7 +225,7 @@ impl FloatingAddress {
                     Some(self.address)
                 }
             };
-            // A link that is down refuses the frame, and comes back by itself.
+            // Ignore send errors. They occur while the link is down, and it recovers by itself.
             let _ = sender.map(|sender| {
                 socket2::SockRef::from(&self.socket).send(&request(self.mac, sender, self.address))
             });

@@ -1,4 +1,4 @@
-//! Passes listening sockets to a successor over a Unix socket, so that no connection waits in a queue that is about to be closed.
+//! Passes listening sockets to a new data-plane process over a Unix socket, so that connections in their accept queues are not lost.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -15,7 +15,7 @@ use rustix::net::{
 };
 use socket2::Socket;
 
-/// A predecessor that takes longer is passed over: its ports allow a second socket.
+/// The handover timeout. After it, the new process binds its own sockets, which the old process's ports allow.
 const LIMIT: Duration = Duration::from_secs(3);
 
 /// Calls `open` with a short path to the socket, because a socket's address holds only 107 bytes.
@@ -32,7 +32,7 @@ pub(crate) fn inherit(directory: &Path) -> Vec<Socket> {
     let Ok(stream) = at(directory, |path| UnixStream::connect(path)) else {
         return Vec::new();
     };
-    // The predecessor wakes at any change in the directory.
+    // Change the socket file's attributes to wake the old process, which watches the directory.
     let _ = at(directory, |path| {
         fs::set_permissions(path, Permissions::from_mode(0o600))
     });

@@ -1,7 +1,7 @@
-//! The table on disk: length-delimited `TableUpdate` messages, of which the first replaces everything.
+//! The endpoint table on disk: length-delimited `TableUpdate` messages. The first message is a complete snapshot.
 //!
-//! The agent appends without fsync, and replaces the file when it has grown. A reader ignores an incomplete last message. What a power
-//! failure loses, the next node sends again.
+//! The agent appends without fsync, and compacts the file when it has grown. A reader ignores an incomplete last message. If a
+//! power failure loses updates, a node sends them again when the agent reconnects.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -14,10 +14,10 @@ use quorate_proto::agent::{TableEntry, TableUpdate};
 use crate::table::{Change, Table};
 
 const FILE: &str = "table.log";
-/// The file is rewritten once it has this much more than twice its first message, so that rewriting costs a constant for each change.
+/// The file is compacted when it exceeds twice the snapshot's size by this much. That keeps the amortized cost per change constant.
 const SLACK_BYTES: usize = 1 << 20;
 
-/// The agent's end.
+/// Writes the journal. The agent uses it.
 pub struct JournalWriter {
     directory: PathBuf,
     /// The open file and how much may still be appended. `None` if the file has to be rewritten.
@@ -25,7 +25,7 @@ pub struct JournalWriter {
 }
 
 impl JournalWriter {
-    /// Also returns the table that the directory holds; an empty one if it holds none.
+    /// Creates a writer, and loads the stored table. The table is empty if there is no journal.
     #[must_use]
     pub fn open(directory: &Path) -> (Self, Table) {
         let mut table = Table::default();
@@ -45,7 +45,7 @@ impl JournalWriter {
         self.open.is_some() || self.directory.join(FILE).exists()
     }
 
-    /// Stores the changes that led to `table`. After a failure, the next call stores all of it.
+    /// Appends the changes that led to `table`. After a failure, the next call rewrites the whole table.
     pub fn write(&mut self, changes: &[Change], table: &Table) -> io::Result<()> {
         let entries = changes.iter().map(|change| TableEntry {
             key: change.key.clone(),
@@ -71,14 +71,14 @@ impl JournalWriter {
         let path = self.directory.join(FILE);
         let bytes = table.snapshot().encode_length_delimited_to_vec();
         fs::create_dir_all(&self.directory)?;
-        // It holds the keys of certificates.
+        // The table holds the private keys of certificates.
         quorate_files::write_secret(&path, &bytes)?;
         let file = File::options().append(true).open(path)?;
         Ok((file, bytes.len() + SLACK_BYTES))
     }
 }
 
-/// The data plane's end.
+/// Tails the journal. The data plane uses it.
 pub(crate) struct JournalReader {
     path: PathBuf,
     file: Option<File>,

@@ -5,7 +5,18 @@
 //!      <--heartbeat--  <--reads---- status.PID <--writes--
 //! ```
 //!
-//! Files are all that connects it to the agent, so it keeps serving while the agent restarts or the control plane is down.
+//! The data plane and the agent communicate only through files, so traffic continues while the agent restarts or the control plane is down.
+//!
+//! Start reading at [`run`] in `process`, then `table`, and then `dns` or `proxy`.
+//!
+//! # Terms
+//! - *Endpoint table*: the key-value description of the cluster's network that nodes send to agents ([`Table`]).
+//! - *Gateway*: an instance's own address in its subnet of the task network.
+//! - *Ingress instance*: an instance that serves load balancers.
+//! - *Alias*: in the proxy, a Service Connect name with a virtual address and a port.
+//! - *Stable address*: the virtual IP address of a service or a load balancer, which the kernel translates by NAT.
+//! - *Floating address*: a LAN address that fails over between ingress instances.
+//! - *Predecessor* and *successor*: the old and the new data-plane process during an upgrade.
 
 mod dns;
 mod file_events;

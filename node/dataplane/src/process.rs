@@ -1,7 +1,7 @@
-//! The life of the data-plane process.
+//! The main loop of the data-plane process, and its replacement without downtime.
 //!
-//! A successor takes the listening sockets and then writes the pid file. Its predecessor stops accepting, and exits when its last connection
-//! has closed. Removing the pid file ends them all.
+//! A new process takes over the listening sockets and then writes the pid file. The old process stops accepting, and exits when
+//! its last connection has closed. Removing the pid file stops both processes.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -28,7 +28,7 @@ pub const DNS_PORT: u16 = 6574;
 /// The least time between two readings of the table and the pid file.
 const POLL: Duration = Duration::from_millis(50);
 
-/// The file that names the serving process. On the task network it belongs to the gateway, which outlives a data directory.
+/// The path of the pid file. On the task network it is named after the gateway address, which outlives a data directory.
 #[must_use]
 pub fn pid_file(directory: &Path, gateway: Option<Ipv4Addr>) -> PathBuf {
     let Some(gateway) = gateway else {
@@ -57,7 +57,7 @@ impl Follower {
     }
 }
 
-/// Serves the table in `directory` until it is replaced or told to end.
+/// Serves the endpoint table in `directory` until a new process takes over or the pid file is removed.
 pub async fn run(directory: &Path) -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(
@@ -84,7 +84,7 @@ pub async fn run(directory: &Path) -> io::Result<()> {
     let (path, pid) = (pid_file(directory, address), std::process::id().to_string());
     quorate_files::write_unsynced(&path, pid.as_bytes())?;
     info!(?address, "serving");
-    // Other errors, such as too many open files, pass.
+    // Only a missing file stops the process. Other errors, such as too many open files, are transient.
     let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
     let (mut dns_drain, events) = (None, FileEvents::watch(&[directory, &path]));
     while !follower.proxy.is_done() {

@@ -1,4 +1,4 @@
-//! A fast generator for each thread. Nothing secret comes from it.
+//! A fast thread-local random number generator. Do not use it for secrets.
 
 use std::cell::RefCell;
 

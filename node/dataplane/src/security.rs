@@ -1,4 +1,4 @@
-//! Security groups for proxied traffic. Pure.
+//! Security groups for proxied traffic. Does no I/O.
 //!
 //! A task's firewall admits every proxy, because it cannot see on whose behalf a connection comes. The proxy applies the rules instead.
 
@@ -14,29 +14,29 @@ use crate::table::{Change, Table};
 pub(crate) const TCP: u32 = 6;
 pub(crate) const UDP: u32 = 17;
 
-/// One end of a connection.
+/// One end of a connection, with the attributes that security group rules match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Party {
     pub(crate) address: Ipv4Addr,
-    /// Without any, nothing is filtered.
+    /// The security groups. A party without groups is not filtered.
     pub(crate) groups: Vec<String>,
     pub(crate) subnets: Vec<String>,
-    /// It counts as part of every VPC.
+    /// Whether the party is an instance, which counts as part of every VPC.
     pub(crate) is_instance: bool,
 }
 
-/// Where a client's address is.
+/// How close a client is to the cluster, judged by its address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Distance {
-    /// It is a task or an instance.
+    /// The client is a task or an instance.
     Cluster,
     /// Any other private address, or one of 100.64.0.0/10.
     Lan,
     Internet,
 }
 
-/// The real addresses that a rule admits. A VPC may use the task network's range; its subnets then mean their tasks, not whoever has such an
-/// address.
+/// The range of real addresses that a rule matches. A VPC may overlap the task network's range. A rule for one of its subnets
+/// then matches that subnet's tasks by label, and this returns `None`.
 #[must_use]
 pub fn real_range(rule: &Rule, task_network: Option<Ipv4Net>) -> Option<Ipv4Net> {
     let is_nominal = |cidr: &Ipv4Net| {
@@ -49,7 +49,7 @@ pub fn real_range(rule: &Rule, task_network: Option<Ipv4Net>) -> Option<Ipv4Net>
 
 #[derive(Default)]
 pub(crate) struct Policy {
-    /// By group, then by key.
+    /// The rules by security group id, then by table key.
     rules: HashMap<String, BTreeMap<String, Rule>>,
     tasks: HashMap<Ipv4Addr, Party>,
     /// The address and the subnet of each instance on the task network, by its id.
@@ -167,14 +167,14 @@ impl Policy {
         self.has_rule(to, false, from, (protocol, port.into()))
     }
 
-    /// Whether `from` may open a connection to a target. Only a task with an address of its own has groups to refer to, so only it is filtered.
+    /// Whether `from` may connect to `target`. Only tasks with their own address have security groups, so other targets are always allowed.
     pub(crate) fn reaches(&self, from: &Party, target: Ipv4Addr, protocol: u32, port: u16) -> bool {
         self.tasks.get(&target).is_none_or(|to| {
             self.lets_out(from, to, protocol, port) && self.admits(from, to, protocol, port)
         })
     }
 
-    /// Whether the groups of `from` let it out.
+    /// Whether the egress rules of `from` allow a connection to `to`.
     pub(crate) fn lets_out(&self, from: &Party, to: &Party, protocol: u32, port: u16) -> bool {
         self.has_rule(from, true, to, (protocol, port.into()))
     }

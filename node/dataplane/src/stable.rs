@@ -1,4 +1,5 @@
-//! What each stable address leads to on this instance. The agent puts that into the kernel. Pure.
+//! Computes the destinations of each stable address (the virtual IP address of a service or a load balancer) for this instance.
+//! The agent installs them as NAT rules. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -12,36 +13,36 @@ use crate::table::{Change, gateway};
 /// An address that new connections are sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Destination {
-    /// Of a task, a registered instance, or an ingress instance's gateway.
+    /// The address of a task, a registered instance, or an ingress instance's gateway.
     pub address: Ipv4Addr,
-    /// It may not listen yet.
+    /// The destination may not be listening yet.
     pub is_starting: bool,
 }
 
 /// The destination NAT of one stable address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Translation {
-    /// They take turns. Without any, connections are refused.
+    /// The destinations, used round-robin. If there are none, connections are refused.
     pub destinations: BTreeSet<Destination>,
-    /// For a balancer: by port and whether that is UDP, the port of the gateways. A service keeps every port as it is.
+    /// For a load balancer, maps `(port, is_udp)` to the gateways' port. `None` for a service, whose ports are not translated.
     pub ports: Option<BTreeMap<(u16, bool), u16>>,
 }
 
 /// The entries of the endpoint table that stable addresses depend on.
 #[derive(Default)]
 pub struct StableAddresses {
-    /// By Cloud Map service.
+    /// The stable address of each Cloud Map service.
     addresses: BTreeMap<String, Ipv4Addr>,
     /// By service and key: each member, and whether it is healthy. A service can get its address after its members.
     members: BTreeMap<(String, String), (Destination, bool)>,
     records: Records,
-    /// Both by instance.
+    /// `ingress` and `gateways` are keyed by instance id.
     ingress: BTreeMap<String, Ingress>,
     gateways: BTreeMap<String, Ipv4Addr>,
 }
 
 impl StableAddresses {
-    /// Follows the table, and returns whether a translation may have changed.
+    /// Applies changes of the endpoint table. Returns whether a translation may have changed.
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let mut is_stale = false;
         for change @ Change { key, old, new } in changes {
@@ -84,7 +85,7 @@ impl StableAddresses {
                     address: one.address.into(),
                     is_starting: one.is_starting,
                 };
-                // The other kind of service is `CLUSTER/SERVICE`.
+                // Only Cloud Map services matter here. ECS services are named `CLUSTER/SERVICE`.
                 for of in one.services.iter().filter(|of| !of.service.contains('/')) {
                     set(
                         &mut self.members,
@@ -102,7 +103,7 @@ impl StableAddresses {
         true
     }
 
-    /// By stable address, for the instance with this gateway.
+    /// The translation of each stable address, for the instance whose gateway is `own_gateway`.
     #[must_use]
     pub fn translations(&self, own_gateway: Ipv4Addr) -> BTreeMap<Ipv4Addr, Translation> {
         let of_services = self.addresses.iter().map(|(service, address)| {
@@ -129,7 +130,7 @@ impl StableAddresses {
             });
             let proxies = self.ingress.iter().filter_map(|(id, one)| {
                 let address = *self.gateways.get(id)?;
-                // The own proxy comes first, so that the loss of another machine does not concern this one's tasks.
+                // Prefer the local proxy, so that the loss of another machine does not affect local tasks.
                 let (is_own, works) = (
                     address == own_gateway,
                     !one.failed_balancers.contains(&balancer.load_balancer_arn),
@@ -154,7 +155,7 @@ impl StableAddresses {
     }
 }
 
-/// Those of the highest rank, so that all count when none is healthy.
+/// The destinations with the highest rank. If none is healthy, all of them qualify.
 fn best<R: Ord + Copy>(
     ranked: impl Iterator<Item = (Destination, R)> + Clone,
 ) -> BTreeSet<Destination> {

@@ -1,4 +1,5 @@
-//! What each data-plane process reports, in a file of its own. During an upgrade two processes have connections.
+//! The status files through which data-plane processes report to the agent. Each process has its own file, because two run during
+//! an upgrade.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use quorate_proto::agent::ProxyStatus;
 
 const PREFIX: &str = "status.";
 
-/// This process's file. It is removed with the value.
+/// This process's status file, which is removed on drop.
 pub(crate) struct StatusFile {
     path: PathBuf,
     written: Option<ProxyStatus>,
@@ -38,10 +39,10 @@ impl Drop for StatusFile {
     }
 }
 
-/// The status of all processes together; `None` if none runs. Files of processes that `is_alive` denies are removed.
+/// The combined status of all processes; `None` if none is running. Removes the files of processes for which `is_alive` is false.
 #[must_use]
 pub fn read_status(directory: &Path, is_alive: impl Fn(u32) -> bool) -> Option<ProxyStatus> {
-    // What cannot be read confirms nothing.
+    // An unreadable status must not confirm a drain or a shutdown.
     let unknown = || ProxyStatus {
         is_serving: true,
         ..ProxyStatus::default()

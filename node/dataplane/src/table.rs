@@ -1,4 +1,4 @@
-//! An instance's copy of the endpoint table.
+//! An instance's copy of the endpoint table: the key-value description of the cluster's hosts, tasks, DNS names and load balancers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -17,11 +17,11 @@ pub struct Table(BTreeMap<String, Value>);
 /// An entry that was added, replaced or removed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// Its key.
+    /// The entry's key.
     pub key: String,
-    /// What it was.
+    /// The previous value; `None` if the entry was added.
     pub old: Option<Value>,
-    /// What it is.
+    /// The new value; `None` if the entry was removed.
     pub new: Option<Value>,
 }
 
@@ -104,7 +104,7 @@ impl Table {
         self.changes_of(|_| true).collect()
     }
 
-    /// Those of [`Self::as_changes`] that add a wanted value.
+    /// Like [`Self::as_changes`], but only for the values that `is_wanted` accepts.
     pub(crate) fn changes_of(&self, is_wanted: fn(&Value) -> bool) -> impl Iterator<Item = Change> {
         let wanted = self.0.iter().filter(move |(_, value)| is_wanted(value));
         wanted.map(|(key, value)| Change {
@@ -114,7 +114,7 @@ impl Table {
         })
     }
 
-    /// What the agent said of its machine.
+    /// The agent's entry about its own machine.
     #[must_use]
     pub fn local(&self) -> Option<&Local> {
         match self.0.get(LOCAL_KEY)? {
@@ -149,7 +149,7 @@ impl Table {
         }
     }
 
-    /// `None` until the instance has a subnet.
+    /// This instance's task network settings; `None` until it has a subnet.
     #[must_use]
     pub fn own(&self) -> Option<OwnNetwork> {
         let Value::Host(host) = self.0.get(&self.local()?.instance_id)? else {

@@ -21,7 +21,7 @@ const FILES: u32 = 30;
 pub(crate) struct Tally(Mutex<Vec<Traffic>>);
 
 impl Tally {
-    /// `group` is empty for a response of the proxy itself.
+    /// Counts one response. `group` is empty if the proxy generated the response itself.
     pub(crate) fn count(&self, group: &str, status: u16, took: Duration) {
         let (mut groups, seconds) = (self.0.lock(), took.as_secs_f64());
         let place = groups
@@ -71,7 +71,7 @@ impl Tallies {
         now >= self.flushed_at + FLUSH_EVERY
     }
 
-    /// Counts that cannot be written are lost.
+    /// Writes the counts to a file and resets them. If the write fails, the counts are lost.
     pub(crate) fn flush(&mut self, healthy_targets: impl Fn(&str) -> usize) {
         let mut report = UsageReport::default();
         self.by_balancer.retain(|arn, tally| {

@@ -1,4 +1,4 @@
-//! A block: events of one source, compressed together.
+//! Builds and reads blocks. A block holds compressed log events of one source, such as a container.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use quorate_proto::monitoring::{Block, BlockHeader, PackedEvents, Source};
 pub const BLOCK_BYTES: usize = 256 << 10;
 /// The longest message, as with Docker's `awslogs` driver.
 pub const EVENT_BYTES_MAX: usize = (256 << 10) - 26;
-/// No block is decompressed to more. A batch of `PutLogEvents` fits.
+/// The limit on a block's decompressed size. It fits one `PutLogEvents` batch.
 pub(crate) const RAW_BYTES_MAX: usize = 3 << 20;
 const SOURCE_BYTES_MAX: usize = 4096;
 const ZSTD_LEVEL: i32 = 1;
@@ -18,13 +18,13 @@ const ZSTD_LEVEL: i32 = 1;
 /// An event inside a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Line<'a> {
-    /// Rises within the source.
+    /// The sequence number, which increases within a source.
     pub seq: u64,
     /// Unix milliseconds.
     pub time_ms: i64,
     /// Whether the container wrote it to standard error.
     pub is_stderr: bool,
-    /// UTF-8, unless the block is forged.
+    /// The message. It is UTF-8 unless the block is forged.
     pub message: &'a [u8],
 }
 
@@ -57,7 +57,7 @@ impl BlockBuilder {
         (self.previous, self.header.is_last) = ((line.seq, line.time_ms), false);
     }
 
-    /// Marks the end of a container's output. The mark takes a sequence number, and is no event.
+    /// Marks the end of a container's output. The marker uses a sequence number, but is not an event.
     pub fn push_end(&mut self, seq: u64, time_ms: i64) {
         self.cover(seq, time_ms);
         self.header.is_last = true;
@@ -156,7 +156,7 @@ pub fn visit_lines(block: &Block, visit: impl FnMut(Line<'_>)) -> io::Result<()>
     for_each_line(Unpacker::default().unpack(block)?, visit)
 }
 
-/// Visits the events of a decompressed block. A malformed block yields none.
+/// Visits the events of a decompressed block. A malformed block fails before any event is visited.
 pub(crate) fn for_each_line(raw: Bytes, mut visit: impl FnMut(Line<'_>)) -> io::Result<()> {
     let events = PackedEvents::decode(raw)?;
     if events

@@ -1,4 +1,4 @@
-//! Rewrites a sealed segment with few large blocks.
+//! Compaction: rewrites a sealed segment, merging its many small blocks into a few large blocks.
 //!
 //! A quiet container yields a block for every line or two. Those compress badly, and each takes an entry in the index.
 

@@ -17,12 +17,12 @@ use crc32c::crc32c;
 use prost::Message as _;
 use quorate_proto::monitoring::{Block, BlockHeader};
 
-/// Its last byte is the version of the format.
+/// The start of every frame. The last byte is the format version.
 const MAGIC: &[u8; 4] = b"\xf7QL1";
 const PREFIX_BYTES: usize = 20;
-/// An agent's checkpoint can hold three unfinished events.
+/// The size limit for a header or a payload. A header can be large, because an agent's checkpoint holds up to three unfinished events.
 const PART_BYTES_MAX: usize = 4 << 20;
-/// Read at once: the prefix and a typical header.
+/// The size of the first read of a frame, which covers the prefix and a typical header.
 const HEADER_GUESS_BYTES: usize = 512;
 const SEARCH_BYTES: usize = 64 << 10;
 const EXTENSION: &str = "seg";
@@ -94,7 +94,7 @@ pub(crate) fn write(file: &File, offset: u64, block: &Block) -> io::Result<Exten
     })
 }
 
-/// The block of a frame whose checksums hold.
+/// Reads a frame's block and verifies its checksums.
 pub(crate) fn read(file: &File, extent: Extent) -> io::Result<Block> {
     let mut frame = vec![0; extent.bytes as usize];
     file.read_exact_at(&mut frame, extent.offset)?;
@@ -109,7 +109,7 @@ pub(crate) fn read(file: &File, extent: Extent) -> io::Result<Block> {
     block.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "wrong checksum"))
 }
 
-/// Visits the header of every frame from `offset` on, and returns the number of stretches that are no frames.
+/// Visits the header of every frame from `offset` on. Returns the number of damaged regions that were skipped.
 pub(crate) fn for_each_header(
     file: &File,
     mut offset: u64,

@@ -13,14 +13,14 @@ use crate::frame::{self, Extent};
 
 /// A source takes about as much memory as this many blocks.
 const ENTRIES_PER_SOURCE: usize = 8;
-/// What a file system allocates at once.
+/// The allocation unit of the file system.
 const DISK_BLOCK_BYTES: u64 = 4096;
 
 /// A segment's file. Once it is obsolete, it is deleted when the last query has finished with it.
 pub(crate) struct SegmentFile {
     pub(crate) path: PathBuf,
     is_obsolete: AtomicBool,
-    /// Damage is logged once for a file.
+    /// Whether damage in this file has been logged, so that it is logged only once.
     pub(crate) is_reported: AtomicBool,
 }
 
@@ -33,7 +33,7 @@ impl SegmentFile {
 impl Drop for SegmentFile {
     fn drop(&mut self) {
         if *self.is_obsolete.get_mut() {
-            // A file that stays is found again at the next start.
+            // If the removal fails, the file is found again at the next start.
             let _ = std::fs::remove_file(&self.path);
         }
     }
@@ -64,21 +64,21 @@ pub(crate) struct SourceIndex {
 #[derive(Clone)]
 pub(crate) struct Segment {
     pub(crate) file: Arc<SegmentFile>,
-    /// In the order of [`order`].
+    /// The segment's sources, sorted by [`order`].
     pub(crate) sources: Vec<SourceIndex>,
     pub(crate) bytes: u64,
     pub(crate) blocks: usize,
     raw_bytes: u64,
     pub(crate) max_time_ms: i64,
-    /// When it was created, while blocks are appended to it.
+    /// The creation time of a segment that is still being appended to; `None` once it is sealed.
     pub(crate) active_since_ms: Option<i64>,
-    /// Stretches of the file in which no frame could be read.
+    /// The number of regions of the file in which no frame could be read.
     pub(crate) damaged: u32,
     /// Compaction was tried since the node started.
     pub(crate) is_compacted: bool,
 }
 
-/// A source keeps its id when its stream is deleted or its task is forgotten.
+/// The sort key of a source. The id is not enough, because a source keeps its id when its stream is deleted or its task is forgotten.
 fn order(source: &Source) -> (u64, u64, &str, &str) {
     (source.id, source.generation, &source.stream, &source.task)
 }
@@ -161,7 +161,7 @@ impl Segment {
         self.raw_bytes += u64::from(header.raw_bytes);
     }
 
-    /// Whether this very block was appended before, by a call that its sender retries.
+    /// Whether the segment already has this block. This makes a retried append idempotent.
     pub(crate) fn contains(&self, source: &Source, header: &BlockHeader) -> bool {
         let index = self
             .position(source)

@@ -5,7 +5,13 @@
 //! ```
 //!
 //! An event is identified by its time, its source and its sequence number in that source. A block may therefore be stored any number of times:
-//! queries remove duplicates. Every function blocks, and none reads a clock.
+//! queries remove duplicates. All I/O is blocking, and no function reads a clock.
+//!
+//! A *source* is one writer of events, such as a container. A *block* holds compressed events of one source. A *segment* is a
+//! file of blocks, and is *sealed* once it is no longer appended to. A [`Spool`] buffers one container's blocks on the agent, and
+//! a [`Store`] keeps blocks on a node.
+//!
+//! Start reading at `block` and `frame` for the format, then `store` for writes and `scan` for queries.
 
 mod block;
 mod compaction;

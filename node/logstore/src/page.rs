@@ -1,4 +1,4 @@
-//! Pages of events: their order, their limits, and merging those of several nodes. Pure.
+//! Pages of events: their order, their limits, and merging those of several nodes. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ pub const PAGE_EVENTS_MAX: u32 = 10_000;
 const PAGE_BYTES_MAX: usize = 1 << 20;
 const EVENT_OVERHEAD_BYTES: usize = 26;
 
-/// An event's place in the order of a query: lower ones come first, in either direction.
+/// An event's sort key within a query. Lower ranks come first, for both forward and backward queries.
 pub(crate) type Rank = (i64, u64, u64);
 
 /// The direction of a query.
@@ -42,13 +42,13 @@ impl Order {
     }
 }
 
-/// The first events of a query among those that it was given.
+/// Collects events in any order, and keeps the first events that fit into a page.
 pub(crate) struct PageBuilder {
     order: Order,
     limit: usize,
     events: BTreeMap<Rank, Event>,
     bytes: usize,
-    /// Events after this one are left to the next page.
+    /// Events that rank after this bound belong to the next page.
     pub(crate) bound: Option<Rank>,
 }
 
@@ -108,7 +108,7 @@ impl PageBuilder {
             .map_or(0, |(_, event)| event.message.len() + EVENT_OVERHEAD_BYTES);
     }
 
-    /// `page` with the events, and with only the sources that it refers to, by id.
+    /// Adds the events to `page`, and keeps only the sources that the page refers to, sorted by id.
     pub(crate) fn finish(self, mut page: LogPage) -> LogPage {
         let keys = self.events.values().filter_map(|event| event.key);
         let mut wanted: BTreeSet<u64> = keys
@@ -125,11 +125,11 @@ impl PageBuilder {
     }
 }
 
-/// One page from those that several stores returned for `query`.
+/// Merges the pages that several stores returned for `query` into one page.
 #[must_use]
 pub fn merge_pages(query: &LogQuery, pages: Vec<LogPage>) -> LogPage {
     let (mut builder, mut merged) = (PageBuilder::new(query), LogPage::default());
-    // By source: the highest end, and whether the source has ended there.
+    // For each source: the highest end sequence number, and whether the source's output ended there.
     let mut ends: BTreeMap<u64, (u64, bool)> = BTreeMap::new();
     for bound in pages.iter().filter_map(|page| page.resume_after) {
         builder.end_at(builder.order.rank(bound));

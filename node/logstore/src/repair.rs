@@ -1,6 +1,6 @@
 //! Finds the blocks that no other node has, so that they can be copied again after a node was replaced.
 //!
-//! Nodes compact their segments at different times, so their blocks differ. They compare ranges of sequence numbers.
+//! Nodes compact their segments at different times, so their blocks differ. They therefore compare ranges of sequence numbers.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,19 +14,19 @@ use crate::frame::{self, Extent};
 use crate::index::{BlockEntry, SegmentFile};
 use crate::store::{Retention, Store};
 
-/// In the store's directory: the members among which every block was last found to have two copies.
+/// A file in the store's directory. It lists the members among which every block was last found to have two copies.
 const CHECKED_FILE: &str = "replicated-among";
 
-/// The retained blocks of one segment. Its file stays readable as long as this lives.
+/// The retained blocks of one segment. The segment's file stays readable until this value is dropped.
 pub struct SegmentBlocks {
     file: Arc<SegmentFile>,
     extents: Vec<Extent>,
-    /// One for each block.
+    /// The source and the sequence number range of each block.
     pub spans: Vec<BlockSpan>,
 }
 
 impl SegmentBlocks {
-    /// Where [`Store::segment_after`] goes on.
+    /// The segment's path, which is the cursor for [`Store::segment_after`].
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.file.path.clone()
@@ -42,7 +42,7 @@ impl SegmentBlocks {
 }
 
 impl Store {
-    /// The segment with the next path, or the first. A segment that replaces another has a later path.
+    /// The next segment after `path`, or the first segment for `None`. A compacted segment sorts after the segment that it replaces.
     #[must_use]
     pub fn segment_after(
         &self,
@@ -125,11 +125,11 @@ impl Store {
     }
 }
 
-/// What a store has of one source.
+/// The sequence numbers of one source that a store holds.
 struct Held {
     /// The starts and ends of ranges in which no sequence number is missing.
     complete: BTreeMap<u64, u64>,
-    /// Blocks with gaps, in order. What lies in a gap may exist elsewhere, so only an equal block counts as held.
+    /// Blocks with gaps, sorted. The missing events may exist on another node, so only an identical span counts as held.
     sparse: Vec<(u64, u64, u32)>,
 }
 

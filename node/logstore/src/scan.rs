@@ -1,4 +1,4 @@
-//! Queries of one store. The index selects blocks by source and time; those are decompressed in order until the page is full.
+//! Runs queries on one store. The index selects blocks by source and time, and the blocks are decompressed in order until the page is full.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -75,7 +75,7 @@ fn group_range(group_id: u64) -> RangeInclusive<u64> {
 }
 
 impl Store {
-    /// One page of events. Once `is_late` says so, the page ends early and may be empty.
+    /// Returns one page of events. Once `is_late` returns true, the page ends early and may be empty.
     ///
     /// # Errors
     /// If the query's pattern is invalid, or a file cannot be opened for now. Damaged blocks are counted in the page.
@@ -122,7 +122,7 @@ impl Store {
         Ok(reader.page.finish(page))
     }
 
-    /// The blocks to read, and a page with all that the index alone tells.
+    /// Returns the blocks to read, and a page that holds only the metadata from the index.
     fn select(&self, query: &LogQuery, retention: Retention<'_>) -> (Vec<Candidate>, LogPage) {
         let (mut candidates, mut page, mut sources, mut ends) = (
             Vec::new(),
@@ -228,7 +228,7 @@ fn add_candidates(
     }));
 }
 
-/// The process lacks file descriptors or memory, which says nothing about the block.
+/// Whether the error is a lack of file descriptors or memory, and so does not mean that the block is damaged.
 pub(crate) fn is_transient(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(
@@ -243,7 +243,7 @@ struct Reader {
     pattern: Pattern,
     page: PageBuilder,
     unpacker: Unpacker,
-    /// The file of the previous block, which the next one is usually in.
+    /// The previous block's file. It stays open because the next block is usually in the same file.
     open: Option<(Arc<SegmentFile>, File)>,
 }
 

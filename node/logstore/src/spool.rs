@@ -25,7 +25,7 @@ const SHIPPED: &str = "shipped";
 #[derive(Debug)]
 pub struct Spool {
     directory: PathBuf,
-    /// The oldest first.
+    /// The segments, oldest first.
     segments: VecDeque<SpoolSegment>,
     shipped: u64,
     /// A segment's number, and an offset in it before which everything is shipped.
@@ -80,7 +80,7 @@ impl Spool {
                 end_seq: spool.end_seq,
             });
         }
-        // A torn write at the end is collected again.
+        // Truncate a torn write at the end. The collector reads that output again.
         if let Some(last) = spool.segments.back() {
             frame::open_for_writing(&frame::segment_path(directory, last.number))?
                 .set_len(last.bytes)?;
@@ -100,7 +100,7 @@ impl Spool {
         self.append_to(place, block)
     }
 
-    /// Its number, and the offset 0.
+    /// The position at the start of a new segment: its number, and offset 0.
     fn next_segment(&self) -> (u64, u64) {
         (self.segments.back().map_or(0, |last| last.number + 1), 0)
     }
@@ -127,13 +127,13 @@ impl Spool {
         self.shipped >= self.end_seq
     }
 
-    /// On disk.
+    /// The spool's size on disk.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// The next blocks to ship, of about `budget` bytes. Where lines are missing, a block says how many.
+    /// The next blocks to ship, up to about `budget` bytes. If lines are missing, a notice with their count is inserted.
     ///
     /// # Errors
     /// If a segment cannot be opened for now.
@@ -201,7 +201,7 @@ impl Spool {
         self.shipped = self.shipped.max(end_seq);
         let recorded = frame::open_for_writing(&self.directory.join(SHIPPED))
             .and_then(|file| file.write_all_at(&self.shipped.to_le_bytes(), 0));
-        // Without the record, a restart would report deleted segments as dropped lines.
+        // Delete only if the position was recorded. Otherwise a restart would report the deleted segments as dropped lines.
         while recorded.is_ok()
             && self
                 .segments

@@ -25,7 +25,7 @@ const SEGMENT_AGE_MS: i64 = 86_400_000;
 /// With more sources than this a segment grows in proportion, so that compaction leaves many lines for each entry of the index.
 const SEGMENT_SOURCES: usize = 64;
 const SEGMENT_SCALE_MAX: usize = 16;
-/// When the index is half full, segments with this many blocks are compacted early.
+/// When the index is half full, segments with at least this many blocks are compacted early.
 const CROWDED_BLOCKS: usize = 512;
 /// Bounds the index at about 128 MiB.
 const ENTRIES_MAX: usize = 2 << 20;
@@ -38,7 +38,7 @@ pub type Retention<'a> = &'a dyn Fn(&Source) -> Option<i64>;
 /// What the store holds, and what it has lost since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// On disk.
+    /// The store's size on disk.
     pub bytes: u64,
     /// Events that were deleted to stay within the limits.
     pub evicted_events: u64,
@@ -46,11 +46,11 @@ pub struct Stats {
     pub damaged_blocks: u64,
 }
 
-/// All methods may be called concurrently.
+/// A node's on-disk store of log blocks. All methods may be called concurrently.
 pub struct Store {
     pub(crate) directory: PathBuf,
     limit_bytes: u64,
-    /// By group id, the oldest segment first. Never held during I/O.
+    /// The segments of each log group by group id, oldest first. This lock is never held during I/O.
     pub(crate) groups: RwLock<BTreeMap<u64, Vec<Segment>>>,
     /// Held while segments are added, removed or appended to.
     writer: Mutex<Writer>,
@@ -183,7 +183,7 @@ impl Store {
             .get_mut(&source.group_id)
             .and_then(|segments| segments.last_mut())
             .expect("only the writer removes segments");
-        // The next block goes to a new file, in case this one or its directory was deleted.
+        // Seal the segment after a failed write, in case its file or directory was deleted.
         let extent = written.inspect_err(|_| segment.active_since_ms = None)?;
         writer.discount(segment);
         segment.add(extent, header);
@@ -264,7 +264,7 @@ impl Store {
         Ok(())
     }
 
-    /// Removes a segment, and puts `new` in its place. If it is gone already, `new` is discarded.
+    /// Replaces the segment `old` with `new`, or only removes it. If `old` is already gone, `new` is discarded.
     fn replace(
         &self,
         writer: &mut Writer,
@@ -300,7 +300,7 @@ impl Store {
         }
     }
 
-    /// Deletes what has expired or was deleted, and compacts sealed segments.
+    /// Removes expired events and those of deleted groups and streams, and compacts sealed segments.
     ///
     /// # Errors
     /// The first compaction that failed; the segment stays as it was.
@@ -326,7 +326,7 @@ impl Store {
         result.and(self.make_room(&mut self.writer.lock(), 0))
     }
 
-    /// Copies of the segments that are to be deleted or rewritten. They are sealed first.
+    /// Seals the segments that need deletion or compaction, and returns copies of their indexes.
     fn seal_and_select(&self, group: u64, retention: Retention<'_>, now_ms: i64) -> Vec<Segment> {
         let writer = self.writer.lock();
         let is_crowded = writer.entries > ENTRIES_MAX / 2;
@@ -387,7 +387,7 @@ impl Store {
             .collect()
     }
 
-    /// The current figures.
+    /// The store's current size and loss counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {

@@ -16,15 +16,16 @@ use crate::{Progress, Storage};
 /// Chunks are read in the order in which they were written, so a pack is fetched in larger pieces, and the last few are kept.
 const PIECE_BYTES: usize = 2 << 20;
 const PIECES_KEPT: usize = 24;
-/// One chunk and its header. The library panics on less.
+/// The smallest valid pack: one chunk and its header. `rustic_core` panics on a smaller pack.
 const PACK_MIN_BYTES: u64 = 100;
 
 const DAMAGED: &str = "damaged";
 
-/// What the steps of one job know about a repository beyond its files.
+/// The in-memory state of a repository that the steps of one job share.
 #[derive(Default)]
 pub struct Draft {
-    /// The snapshot of the last pass stays here until it is published, so that a repository never has an inconsistent one. It is the parent of the next pass.
+    /// The last pass's snapshot, which is the next pass's parent. It stays in memory until it is published, so that the
+    /// repository never holds an inconsistent snapshot.
     snapshot: Mutex<Option<(Id, Bytes)>>,
     /// The paths of damaged files. A destination may not allow moving them.
     pub(crate) damaged: Mutex<BTreeSet<String>>,
@@ -41,11 +42,11 @@ pub(crate) struct Backend {
     /// The packs that were read since the last call of [`Self::take_read_packs`], the newest last.
     read_packs: Mutex<Vec<Id>>,
     pub(crate) progress: Arc<Progress>,
-    /// By pack and number, the last used first.
+    /// An LRU cache of pieces, keyed by pack id and piece number, most recently used first.
     pieces: Mutex<VecDeque<((Id, usize), Bytes)>>,
 }
 
-/// Where a file is once it has been set aside.
+/// The path to which a damaged file is moved.
 fn damaged_path(path: &str) -> String {
     format!("{DAMAGED}/{}", path.replace('/', "-"))
 }
@@ -104,7 +105,7 @@ impl Backend {
         Ok(self.draft.damaged.lock().iter().filter_map(view).collect())
     }
 
-    /// Has a suspect file hashed, and set aside if it is damaged.
+    /// Asks the storage to verify a suspect file's hash, and to move the file aside if it is damaged.
     pub(crate) fn inspect(&self, kind: FileType, id: &Id) -> RusticResult<()> {
         let path = path(kind, id);
         let is_known = self.draft.damaged.lock().contains(&path);
@@ -118,7 +119,7 @@ impl Backend {
         std::mem::take(&mut self.read_packs.lock())
     }
 
-    /// The library goes on after some errors, so the first one aborts the work.
+    /// Calls the storage. The first error aborts the whole operation, because `rustic_core` would ignore some errors.
     pub(crate) fn call<T>(
         &self,
         call: impl FnOnce(&dyn Storage) -> io::Result<T>,

@@ -16,12 +16,12 @@ type Index = rustic_core::Repository<IndexedFullStatus>;
 /// The blobs of one repository.
 pub(crate) struct Blobs<'a> {
     pub(crate) of: &'a Repository,
-    /// Of the packs that were present and not known to be damaged when the repository was opened.
+    /// The index of the packs that were present, and not known to be damaged, when the repository was opened.
     index: Index,
-    /// The index files as they are, and the usable packs. An off-site copy has index files from both before and after a pruning,
-    /// and `index` can then lack a pack that the later files mark as unused.
+    /// A fallback: the unchecked index, and the usable packs. An off-site copy has index files from before and after a prune, so
+    /// `index` can lack a pack that the later files mark as unused.
     stored: OnceLock<Option<(Index, BTreeSet<Id>)>>,
-    /// Of the damaged packs. These indexes are built when a blob is first missed.
+    /// The indexes of the damaged packs. They are built the first time that a blob cannot be read.
     salvage: OnceLock<Vec<Index>>,
     has_failed: AtomicBool,
 }
@@ -42,9 +42,9 @@ fn pack_in(index: &Index, kind: BlobType, id: Id) -> Option<Id> {
 }
 
 impl<'a> Blobs<'a> {
-    /// Works without index files too.
+    /// Loads the repository's index. This also works if the index files are missing.
     pub(crate) fn open(of: &'a Repository) -> io::Result<Self> {
-        let checked = of.past_damage(|| {
+        let checked = of.retry_after_damage(|| {
             let index = of.checked(of.open(false)?.to_indexed_checked());
             // The library stops at the first pack whose header it cannot read.
             if let Some(pack) = of
@@ -93,7 +93,7 @@ impl<'a> Blobs<'a> {
         pack_in(self.index_of(kind, id)?, kind, id)
     }
 
-    /// `None` if the blob is missing or damaged.
+    /// Reads a blob and verifies its hash. Returns `None` if it is missing or damaged.
     pub(crate) fn read(&self, kind: BlobType, id: Id) -> io::Result<Option<Bytes>> {
         let bytes = self
             .index_of(kind, id)
@@ -127,7 +127,7 @@ impl<'a> Blobs<'a> {
         self.of.backend.progress.check().map(|()| bytes)
     }
 
-    /// An error of the storage aborts the work, so a failure here only means that an index cannot be built.
+    /// Indexes each damaged pack by its header, and skips packs for which that fails. Storage errors abort the operation separately.
     fn index_damaged_packs(&self) -> Vec<Index> {
         let packs = self.of.backend.of_damaged_packs().into_iter().flatten();
         let by_header = packs.filter_map(|backend| {

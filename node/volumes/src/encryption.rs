@@ -15,10 +15,11 @@ use sha2::{Digest as _, Sha512};
 const NONCE_BYTES: usize = 16;
 /// The first byte of a compressed file.
 const COMPRESSED: u8 = 2;
-/// Snapshots and locks have about 1 KiB.
+/// The limit on a decompressed file. Snapshots and locks have about 1 KiB.
 const PLAIN_MAX_BYTES: usize = 1 << 20;
 
-/// The password is random, so the key can follow from it. That saves the 128 MiB of scrypt at every start.
+/// Derives the master key by hashing the password, which is safe because the password is random. This avoids scrypt's 128 MiB at
+/// every start.
 fn key_bytes(password: &str) -> [u8; 64] {
     Sha512::digest(format!("restic master key {password}")).into()
 }

@@ -1,7 +1,17 @@
-//! Copies a directory into a restic repository and back. Every call blocks.
+//! Backs up a volume's directory to a restic repository, and restores it. Every call blocks.
 //!
-//! `rustic_core` reads and writes the format. The walks of the directory are our own: a task can replace any file with a link at any moment, no
-//! error may be skipped, and a move has to write only what has changed.
+//! `rustic_core` reads and writes the repository format. This crate walks directories itself, for three reasons: a task can
+//! replace any file with a symlink at any moment, no error may be skipped, and a move must write only what has changed.
+//!
+//! Start reading at [`Repository`].
+//!
+//! # Terms
+//! - *Blob*, *pack*, *tree* and *snapshot* are restic's terms. A blob is a file chunk or a tree (a directory listing), and a pack
+//!   is a file of blobs.
+//! - A [`Pass`] is one incremental copy of the directory. Its snapshot is a [`Draft`] until it is published as a backup.
+//! - To *load* is to restore a snapshot into a directory.
+//! - A damaged file is *set aside* by moving it to `damaged/`.
+//! - *Findings* are the damage and other results that an operation reports to the control plane.
 
 mod backend;
 mod blobs;
@@ -34,7 +44,7 @@ pub use self::repository::{Pass, Repository};
 const CHUNK_BYTES: usize = 128 << 10;
 /// The directory that holds a volume's files in a snapshot.
 const ROOT: &str = "volume";
-/// Levels of directories in a volume.
+/// The maximum directory depth in a volume.
 const DEPTH_MAX: usize = 200;
 
 /// The files of one repository. A path is `config`, a directory and a hash, or `damaged/DIRECTORY-HASH`.
@@ -43,16 +53,16 @@ const DEPTH_MAX: usize = 200;
 pub trait Storage: Send + Sync + 'static {
     /// The sizes of `config`, or of the files in a directory, by path.
     fn list(&self, path: &str) -> io::Result<BTreeMap<String, u64>>;
-    /// The range may end beyond the file.
+    /// Reads a range of a file. The range may extend past the end of the file.
     fn read(&self, path: &str, range: Range<u64>) -> io::Result<Bytes>;
-    /// Returns once the file is durable.
+    /// Writes a file, and returns once it is durable.
     fn write(&self, path: &str, data: Bytes) -> io::Result<()>;
-    /// It may be absent.
+    /// Removes a file. Succeeds if the file does not exist.
     fn remove(&self, path: &str) -> io::Result<()>;
     /// Returns whether the file's content differs from its hash. Such a file is moved to `damaged`, where that is allowed.
     fn set_aside(&self, path: &str) -> io::Result<bool>;
 
-    /// Whether files in a directory can be deleted. It asks to delete a file that does not exist.
+    /// Whether files in `directory` can be deleted. Tests this by deleting a file that does not exist.
     fn may_remove(&self, directory: &str) -> io::Result<bool> {
         match self.remove(&format!("{directory}/{:064}", 0)) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
@@ -61,7 +71,7 @@ pub trait Storage: Send + Sync + 'static {
     }
 }
 
-/// Shared by some work and whoever waits for it.
+/// An operation's byte count and abort flag, shared with its caller.
 #[derive(Default)]
 pub struct Progress {
     bytes: AtomicU64,
@@ -69,12 +79,12 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Of files, so far.
+    /// The bytes of file content processed so far.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Makes the work fail soon. The first reason stays.
+    /// Makes the operation fail at its next check. Only the first reason is kept.
     pub fn abort(&self, why: impl ToString) {
         let _ = self.failure.set(why.to_string());
     }

@@ -17,7 +17,7 @@ const DIRECTORY: &str = "locks";
 /// restic ignores a lock of this age.
 const STALE_AFTER: Duration = Duration::from_mins(30);
 const REFRESH_EVERY: Duration = Duration::from_mins(5);
-/// Work ends if its lock is this old, well before others take the lock for stale.
+/// The operation is aborted if its lock gets this old, well before other programs consider the lock stale.
 const REFRESH_LIMIT: Duration = Duration::from_mins(20);
 const FILE_MAX_BYTES: u64 = 64 << 10;
 
@@ -35,7 +35,8 @@ struct Holder<S> {
 }
 
 impl Lock {
-    /// Fails with `ResourceBusy` if another lock conflicts. `progress` is aborted if the lock is lost, and `storage` must keep working after that.
+    /// Locks the repository, or fails with `ResourceBusy` on a conflict. If the lock is lost later, `progress` is aborted.
+    /// `storage` must keep working after that abort.
     ///
     /// Returns `None` if no lock file is needed, or if the destination would not allow its removal.
     pub fn acquire(
@@ -57,7 +58,7 @@ impl Lock {
         if !holder.storage.may_remove(DIRECTORY)? {
             return holder.check_others("").map(|()| None);
         }
-        // Of two programs that lock at once, at least one lists the other's file.
+        // Write before listing, so that if two programs lock at once, at least one sees the other's file.
         let path = holder.write()?;
         holder
             .check_others(&path)
@@ -85,7 +86,7 @@ impl<S: Storage> Holder<S> {
         self.storage.write(&path, file.into()).map(|()| path)
     }
 
-    /// Lists twice, because a program that refreshes its lock replaces the file that the first listing has named.
+    /// Fails if another lock conflicts. Lists twice, because a refresh may replace a lock file between the listing and the read.
     fn check_others(&self, own_path: &str) -> io::Result<()> {
         self.check_listed(own_path)
             .and_then(|()| self.check_listed(own_path))

@@ -17,15 +17,15 @@ use serde_json::json;
 
 /// Setuid, setgid and sticky: in Linux, and in Go's `FileMode`.
 const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
-/// The machine's policy sets it.
+/// This attribute is not backed up, because the machine's policy sets it.
 const SELINUX_LABEL: &str = "security.selinux";
 
-/// Leads to the open file itself, even if that is a link or has been renamed.
+/// A path that refers to the open file itself, even if the file is a symlink or has been renamed.
 pub(crate) fn path_of(handle: &File) -> PathBuf {
     format!("/proc/self/fd/{}", handle.as_raw_fd()).into()
 }
 
-/// `None` for a socket, which only its server can create.
+/// Reads a file's metadata. Returns `None` for a socket, which only its server can create.
 pub(crate) fn read(name: &OsStr, handle: &File) -> io::Result<Option<Node>> {
     let found = handle.metadata()?;
     let (kind, go_bits) = match FileType::from_raw_mode(found.mode()) {
@@ -61,7 +61,7 @@ pub(crate) fn read(name: &OsStr, handle: &File) -> io::Result<Option<Node>> {
     let mut meta = Metadata {
         mode: Some(found.mode() & 0o777 | go_bits | special),
         mtime,
-        // A backup changes the real one.
+        // The real access time is not stored, because a backup changes it.
         atime: mtime,
         ctime: Timestamp::new(found.ctime(), found.ctime_nsec() as i32).ok(),
         uid: Some(found.uid()),
@@ -74,7 +74,7 @@ pub(crate) fn read(name: &OsStr, handle: &File) -> io::Result<Option<Node>> {
     };
     for name in attribute_names(xattr::list_deref(path_of(handle)))? {
         if let Some(value) = xattr::get_deref(path_of(handle), &name)? {
-            // The library does not export the type.
+            // Go through JSON, because `rustic_core` does not export the attribute type.
             meta.extended_attributes.push(serde_json::from_value(
                 json!({"name": name, "value": STANDARD.encode(value)}),
             )?);
@@ -96,7 +96,7 @@ fn attribute_names(listed: io::Result<xattr::XAttrs>) -> io::Result<Vec<String>>
     }
 }
 
-/// Follows no link. The owner comes first, because a change of it clears setuid and capabilities.
+/// Applies `node`'s metadata without following symlinks. The owner is set first, because `chown` clears setuid and capabilities.
 pub(crate) fn apply(path: &Path, node: &Node) -> io::Result<()> {
     lchown(path, node.meta.uid, node.meta.gid)?;
     for name in attribute_names(xattr::list(path))? {

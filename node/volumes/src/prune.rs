@@ -15,7 +15,7 @@ const DELETION_DELAY_HOURS: i64 = 23;
 type Open = rustic_core::Repository<OpenStatus>;
 
 impl Repository {
-    /// Deletes the snapshots of the forgotten jobs, and the data that no other snapshot has. The findings say if that was not possible.
+    /// Deletes the snapshots of forgotten jobs, and the data that no other snapshot uses. The findings record a denied or postponed prune.
     pub fn prune(&self) -> io::Result<()> {
         let open = self.open(true)?;
         let outcome = if self.volume.uses_locks
@@ -51,7 +51,7 @@ impl Repository {
     }
 
     fn delete_forgotten(&self, open: &Open) -> io::Result<()> {
-        let snapshots = self.past_damage(|| self.checked(open.get_all_snapshots()))?;
+        let snapshots = self.retry_after_damage(|| self.checked(open.get_all_snapshots()))?;
         if let Some(id) = self
             .volume
             .kept_snapshots
@@ -72,12 +72,12 @@ impl Repository {
     }
 
     fn delete_unused(&self, open: &Open) -> io::Result<()> {
-        // Without a delay, deleting comes before repacking, which needs room.
+        // Without a delay, first delete without repacking, because repacking needs free space.
         let (delay_hours, repack_percents): (_, &[u64]) = match self.volume.delays_deletion {
             true => (DELETION_DELAY_HOURS, &[50]),
             false => (0, &[0, 50]),
         };
-        // Each thread holds a pack, and urgent steps need the global pool.
+        // Use a small separate pool: each thread holds a pack in memory, and urgent steps need the global pool.
         let pool = rayon::ThreadPoolBuilder::new()
             .num_threads(2)
             .build()

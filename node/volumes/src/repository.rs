@@ -21,19 +21,20 @@ use crate::restore::Reader;
 use crate::source::{Reading, Source};
 use crate::{CHUNK_BYTES, Progress, ROOT, Storage, failed};
 
-/// Several are in memory at once, in the agent and in the node.
+/// The pack size. It is small because the agent and the node each hold several packs in memory.
 const PACK_BYTES: usize = 16 << 20;
-/// Covers the granularity of file times, and a write that has set the time and not yet copied its bytes.
+/// A file changed within this time before a pass is read again by the next pass. This covers the granularity of file times, and a
+/// write that has set the time but not yet copied its bytes.
 const SETTLING: Duration = Duration::from_secs(2);
 
-/// It is opened anew for each operation.
+/// A handle to one volume's restic repository. Each operation opens the repository again.
 #[derive(Clone)]
 pub struct Repository {
     pub(crate) backend: Arc<Backend>,
     pub(crate) volume: StepVolume,
 }
 
-/// One copy of a directory, ready to begin.
+/// One incremental copy of a directory into the repository, prepared but not started.
 pub struct Pass {
     of: Repository,
     indexed: rustic_core::Repository<IndexedIdsStatus>,
@@ -43,7 +44,7 @@ pub struct Pass {
 }
 
 impl Repository {
-    /// Reads nothing yet.
+    /// Creates the handle without any I/O.
     pub fn new(
         storage: impl Storage,
         volume: StepVolume,
@@ -56,15 +57,15 @@ impl Repository {
         }
     }
 
-    /// What the operations since the last call have found out, whether or not they succeeded.
+    /// Returns the damage and other results that operations have recorded since the last call, even if they failed.
     #[must_use]
     pub fn take_findings(&self) -> Findings {
         std::mem::take(&mut self.backend.draft.findings.lock())
     }
 
-    /// Repeats `work` as long as each failure sets another damaged file aside. It is repeated once in any case, because a program that prunes
-    /// may have replaced an index file.
-    pub(crate) fn past_damage<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    /// Retries `work` as long as each failure finds another damaged file. The first failure is always retried, because a
+    /// concurrent prune may have replaced an index file.
+    pub(crate) fn retry_after_damage<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let mut damaged_before = None;
         loop {
             let result = work();
@@ -84,13 +85,13 @@ impl Repository {
         open: &rustic_core::Repository<OpenStatus>,
     ) -> io::Result<()> {
         let repair = || {
-            self.past_damage(|| {
+            self.retry_after_damage(|| {
                 self.checked(open.repair_index(&RepairIndexOptions::default(), false))
             })
         };
         self.backend.take_read_packs();
         repair()?;
-        // The library reads the packs that the index lacks or misdescribes. Pruning would delete one whose header is unreadable.
+        // The repair reads the packs that the index lacks or misdescribes. Check them, because a prune would delete a pack with a bad header.
         let read = self.backend.take_read_packs();
         for pack in &read {
             self.checked(self.backend.inspect(FileType::Pack, pack))?;
@@ -98,7 +99,7 @@ impl Repository {
         if read.is_empty() { Ok(()) } else { repair() }
     }
 
-    /// The reason of an abort is the better error, and there may be no other.
+    /// Converts a `rustic_core` result. An abort takes precedence, because its reason is clearer and the library may report no error.
     pub(crate) fn checked<T>(&self, result: RusticResult<T>) -> io::Result<T> {
         self.backend.progress.check().and(result.map_err(failed))
     }
@@ -133,7 +134,7 @@ impl Repository {
         self.checked(closed.init(&key, &KeyOptions::default(), &config))
     }
 
-    /// Does all that needs no pause. Chunks whose pack is missing will be stored again.
+    /// Prepares a pass, doing all work that does not need the containers paused. Chunks whose pack is missing will be stored again.
     pub fn prepare(&self, directory: &Path) -> io::Result<Pass> {
         let open = self.open(true)?;
         if self.checked(open.list::<KeyId>())?.next().is_none() {
@@ -144,8 +145,8 @@ impl Repository {
             self.repair_index(&open)?;
         }
         let indexed = self.checked(open.to_indexed_ids())?;
-        // The library takes a parent's trees for present. Without a parent, every file is read.
-        let is_whole = |id: &&String| {
+        // `rustic_core` assumes that a parent snapshot's trees exist, so verify them. Without a parent, every file is read.
+        let is_complete = |id: &&String| {
             let root = indexed.node_from_snapshot_path(id, |_| true);
             root.is_ok_and(|root| {
                 indexed
@@ -162,11 +163,11 @@ impl Repository {
                 .kept_snapshots
                 .last()
                 .filter(|id| stored.contains(id))
-                .filter(is_whole)
+                .filter(is_complete)
                 .cloned()
         });
         let (root, settled_before) = (File::open(directory)?, Timestamp::now() - SETTLING);
-        // A write through a memory mapping sets the file's times only if its page was clean.
+        // Flush dirty pages, because a write through a memory mapping updates the file's times only if its page was clean.
         rustix::fs::syncfs(&root)?;
         Ok(Pass {
             indexed,
@@ -177,12 +178,11 @@ impl Repository {
         })
     }
 
-    /// Makes the last pass a backup.
+    /// Writes the last pass's snapshot to the repository, which makes it a backup.
     pub fn publish(&self) -> io::Result<()> {
-        let id = self
-            .backend
-            .last_draft()
-            .ok_or_else(|| io::Error::other("nothing was copied"))?;
+        let id = self.backend.last_draft().ok_or_else(|| {
+            io::Error::other("cannot publish the backup, because no files have been copied yet")
+        })?;
         self.checked(self.backend.publish(&id))
     }
 
@@ -204,7 +204,7 @@ impl Pass {
         let mut options = BackupOptions::default().no_scan(true);
         (options.parent_opts.force, options.parent_opts.parents) =
             (self.parent.is_none(), Vec::from_iter(self.parent));
-        // The library has this inverted: only so does it compare inodes.
+        // `rustic_core` inverts this option: it compares inodes only if the option is true.
         options.parent_opts.ignore_inode = true;
         let mut snapshot = SnapshotFile {
             hostname: self.of.volume.name.clone(),

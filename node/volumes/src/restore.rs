@@ -1,4 +1,5 @@
-//! Reads a snapshot's tree, and writes what differs from an earlier one. A tree is not trusted: no name or link in it leads outside the directory.
+//! Restores a snapshot into a directory, writing only what differs from the previously restored snapshot. Snapshots are
+//! untrusted: no name or symlink in them may lead outside the directory.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,22 +17,22 @@ use crate::blobs::Blobs;
 use crate::{CHUNK_BYTES, DEPTH_MAX, Progress, ROOT, failed, id_of, metadata};
 
 const BLOCK_BYTES: usize = 4096;
-/// A large file is fetched in so many parts at once.
+/// The maximum number of parts of a large file that are fetched concurrently.
 const PARTS_MAX: usize = 4;
 const PART_MIN_CHUNKS: usize = 32;
-/// Free space that must be left beside a tenth of the volume, for its last changes and for the task.
+/// Free space to reserve, in addition to a tenth of the volume's size, for the volume's last changes and for the task.
 const RESERVE_BYTES: u64 = 64 << 20;
 
-/// Paths that a report names. It counts all of them.
+/// The maximum number of skipped paths that a report lists. The report's count includes all of them.
 const SKIPPED_NAMED_MAX: usize = 200;
 
 type Children = BTreeMap<OsString, Node>;
-/// The first path of each file with several, by its inode and content.
+/// The first restored path of each hard-linked file, keyed by device, inode and content.
 type Links = BTreeMap<(u64, u64, Vec<DataId>), PathBuf>;
 
 pub(crate) struct Reader<'a> {
     blobs: &'a Blobs<'a>,
-    /// The directory of the copy.
+    /// The directory to restore into.
     directory: &'a Path,
     progress: &'a Progress,
     zeros: DataId,
@@ -46,7 +47,7 @@ fn chunks(node: Option<&Node>) -> &[DataId] {
         .unwrap_or_default()
 }
 
-/// The old file, if it can become the new one in place.
+/// Returns `old` if that file can be updated in place.
 fn reusable<'n>(new: &Node, old: Option<&'n Node>) -> Option<&'n Node> {
     old.filter(|old| old.is_file() && old.meta.links <= 1 && new.meta.links <= 1)
 }
@@ -85,7 +86,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A tree that cannot be read has no children.
+    /// The entries of a tree; empty if the tree cannot be read.
     fn children(&self, tree: Option<TreeId>, depth: usize) -> io::Result<Children> {
         Ok(self.read_tree(tree, depth)?.unwrap_or_default())
     }
@@ -145,7 +146,7 @@ impl<'a> Reader<'a> {
                 .then(|| self.root(&volume.loaded_tree))
                 .transpose()?,
         );
-        // What an interrupted attempt has left would count against the free space.
+        // Clear the leftovers of an interrupted attempt, which would count against the free space.
         if old.is_none() {
             fs::read_dir(directory)?.try_for_each(|entry| remove(&entry?.path()))?;
         }
@@ -250,7 +251,7 @@ impl<'a> Reader<'a> {
         let (wanted, before) = (chunks(Some(node)), chunks(old));
         if wanted.len() as u64 != node.meta.size.div_ceil(CHUNK_BYTES as u64) {
             return Err(damaged(format!(
-                "the chunks of {:?} do not have its size",
+                "the chunks of {:?} do not match the file's size",
                 node.name()
             )));
         }
@@ -292,7 +293,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// In a hole, blocks of zeros stay holes.
+/// Writes one chunk. If the range is a hole, all-zero blocks are skipped so that the file stays sparse.
 fn write_chunk(file: &File, number: usize, bytes: &[u8], is_hole: bool) -> io::Result<()> {
     let skipped = Vec::from_iter(
         bytes

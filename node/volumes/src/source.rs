@@ -16,23 +16,23 @@ use rustix::io::Errno;
 use crate::metadata::{self, path_of};
 use crate::{CHUNK_BYTES, DEPTH_MAX, Progress, ROOT};
 
-/// A restore has to fit the path below a volume's directory.
+/// The path length limit. It leaves room for the volume's directory as a prefix during a restore.
 const PATH_MAX_BYTES: usize = 3500;
 
-/// The library takes a chunk and a tree with equal bytes for one, and would keep only one of them.
+/// restic's encoding of an empty directory. `rustic_core` would deduplicate a file chunk with these bytes against that tree, and lose one.
 const EMPTY_TREE: &[u8; 13] = b"{\"nodes\":[]}\n";
 
-/// Dropped when nothing more will be read.
+/// A guard that is dropped when the walk has finished reading.
 pub(crate) type Reading = Arc<dyn Send + Sync>;
 
-/// It can be walked once.
+/// The directory to back up, as a source for `rustic_core`. It can be walked only once.
 pub(crate) struct Source(Mutex<Option<Walk>>);
 
 pub(crate) struct Walk {
     root: Option<File>,
-    /// Each open directory, with its remaining names, the last first.
+    /// The stack of open directories, each with its remaining names in reverse order.
     directories: Vec<(File, PathBuf, Vec<OsString>)>,
-    /// See [`Source::new`].
+    /// Files changed at or after this time must be read again by the next pass.
     settled_before: Timestamp,
     progress: Arc<Progress>,
     reading: Option<Reading>,
@@ -70,7 +70,7 @@ impl ReadSource for Source {
 }
 
 impl Walk {
-    /// `None` at the end.
+    /// Opens the next entry. Returns `None` at the end of the walk.
     fn open_next(&mut self) -> Option<(PathBuf, io::Result<File>)> {
         if let Some(root) = self.root.take() {
             return Some((ROOT.into(), Ok(root)));
@@ -98,7 +98,7 @@ impl Walk {
     fn visit(&mut self, path: &Path, handle: File) -> io::Result<Option<ReadSourceEntry<Content>>> {
         if self.directories.len() > DEPTH_MAX || path.as_os_str().len() > PATH_MAX_BYTES {
             return Err(io::Error::other(format!(
-                "a path can have {DEPTH_MAX} levels and {PATH_MAX_BYTES} bytes"
+                "the path exceeds the limit of {DEPTH_MAX} levels or {PATH_MAX_BYTES} bytes"
             )));
         }
         let Some(mut node) = metadata::read(path.file_name().unwrap_or_default(), &handle)? else {
@@ -165,7 +165,7 @@ impl Iterator for Walk {
     }
 }
 
-/// The library would leave the file out.
+/// Aborts the backup after a read error, because `rustic_core` would only skip the file.
 fn abort(progress: &Progress, path: &Path, error: &io::Error) {
     progress.abort(format!(
         "cannot read {:.200}: {error}",
@@ -173,7 +173,7 @@ fn abort(progress: &Progress, path: &Path, error: &io::Error) {
     ));
 }
 
-/// As many bytes as the file had when it was opened.
+/// A file's content, cut or zero-padded to the size that the file had when it was opened.
 pub(crate) struct Content {
     bytes: io::Take<io::Chain<File, io::Repeat>>,
     path: PathBuf,

@@ -9,15 +9,15 @@ use rustic_core::repofile::{BlobType, KeyId, Tree};
 use crate::blobs::Blobs;
 use crate::{DEPTH_MAX, Repository};
 
-/// Damaged files that an error names.
+/// The maximum number of damaged files that an error message lists.
 const NAMED_MAX: usize = 3;
 
 /// Walks trees, and looks at each tree and each chunk once.
 struct Walk<'a> {
     blobs: Blobs<'a>,
-    /// Otherwise a chunk only has to be in the index.
+    /// Whether chunks are read and hashed. If not, a chunk only has to be in the index.
     reads_chunks: bool,
-    is_whole: HashMap<Id, bool>,
+    is_complete: HashMap<Id, bool>,
 }
 
 impl<'a> Walk<'a> {
@@ -25,16 +25,16 @@ impl<'a> Walk<'a> {
         Ok(Self {
             blobs: Blobs::open(repository)?,
             reads_chunks,
-            is_whole: HashMap::new(),
+            is_complete: HashMap::new(),
         })
     }
 
-    /// It goes on after damage, so that every damaged pack is set aside.
-    fn is_whole(&mut self, kind: BlobType, id: Id, depth: usize) -> io::Result<bool> {
+    /// Whether a blob and everything below it is intact. Continues after damage, so that every damaged pack is found.
+    fn is_complete(&mut self, kind: BlobType, id: Id, depth: usize) -> io::Result<bool> {
         if kind == BlobType::Data && !self.reads_chunks {
             return Ok(self.blobs.pack_of(kind, id).is_some());
         }
-        if let Some(known) = self.is_whole.get(&id) {
+        if let Some(known) = self.is_complete.get(&id) {
             return Ok(*known);
         }
         // A snapshot has one level above the volume's own directory.
@@ -42,7 +42,7 @@ impl<'a> Walk<'a> {
             .blobs
             .read(kind, id)?
             .filter(|_| depth <= DEPTH_MAX + 2);
-        let mut is_whole = bytes.is_some();
+        let mut is_complete = bytes.is_some();
         if let Some(bytes) = bytes.filter(|_| kind == BlobType::Tree) {
             for node in serde_json::from_slice::<Tree>(&bytes)?.nodes {
                 let chunks = node
@@ -51,26 +51,27 @@ impl<'a> Walk<'a> {
                     .flatten()
                     .map(|id| (BlobType::Data, **id));
                 for (kind, id) in chunks.chain(node.subtree.map(|id| (BlobType::Tree, *id))) {
-                    is_whole &= self.is_whole(kind, id, depth + 1)?;
+                    is_complete &= self.is_complete(kind, id, depth + 1)?;
                 }
             }
         }
-        self.is_whole.insert(id, is_whole);
-        Ok(is_whole)
+        self.is_complete.insert(id, is_complete);
+        Ok(is_complete)
     }
 }
 
 impl Repository {
     /// The root tree of each readable snapshot, by the snapshot's id.
     fn trees(&self) -> io::Result<BTreeMap<String, Id>> {
-        let snapshots = self.past_damage(|| self.checked(self.open(false)?.get_all_snapshots()))?;
+        let snapshots =
+            self.retry_after_damage(|| self.checked(self.open(false)?.get_all_snapshots()))?;
         Ok(snapshots
             .iter()
             .map(|it| (it.id.to_hex().to_string(), *it.tree))
             .collect())
     }
 
-    /// Adds these snapshots to the findings, and returns the whole ones. A snapshot counts as intact only if its chunks were read.
+    /// Checks the snapshots, records the results, and returns the complete snapshots. They are recorded as intact only if chunks were read.
     pub(crate) fn check_snapshots(
         &self,
         ids: &[String],
@@ -78,14 +79,14 @@ impl Repository {
     ) -> io::Result<Vec<String>> {
         let trees = self.trees()?;
         let mut walk = Walk::new(self, reads_chunks)?;
-        let mut whole = Vec::new();
+        let mut complete = Vec::new();
         for id in ids {
-            let is_whole = trees
+            let is_complete = trees
                 .get(id)
-                .map_or(Ok(false), |tree| walk.is_whole(BlobType::Tree, *tree, 0))?;
+                .map_or(Ok(false), |tree| walk.is_complete(BlobType::Tree, *tree, 0))?;
             let mut findings = self.backend.draft.findings.lock();
-            if is_whole {
-                whole.push(id.clone());
+            if is_complete {
+                complete.push(id.clone());
                 findings
                     .intact_snapshots
                     .extend(reads_chunks.then(|| id.clone()));
@@ -93,7 +94,7 @@ impl Repository {
                 findings.damaged_snapshots.push(id.clone());
             }
         }
-        Ok(whole)
+        Ok(complete)
     }
 
     /// Adds the kept snapshots that need a missing or damaged file to the findings. Returns whether there are any.

@@ -14,12 +14,12 @@ use crate::runtime::TaskId;
 pub(super) struct Confirmations {
     /// When each running task is due.
     due: BTreeMap<TaskId, Instant>,
-    /// One question to the runtime is under way at a time.
-    is_asking: bool,
+    /// A query to the runtime is in flight. Only one runs at a time.
+    is_in_flight: bool,
 }
 
 /// For each task, the runtime's ids of the containers that must run.
-pub(super) type Question = BTreeMap<TaskId, Vec<String>>;
+pub(super) type ConfirmationQuery = BTreeMap<TaskId, Vec<String>>;
 
 impl Confirmations {
     /// Starts the timer of each of these tasks that has just come up.
@@ -42,26 +42,26 @@ impl Confirmations {
     }
 
     /// What to ask the runtime now, if anything.
-    pub(super) fn ask(&mut self, observed: &Observed, now: Instant) -> Option<Question> {
+    pub(super) fn ask(&mut self, observed: &Observed, now: Instant) -> Option<ConfirmationQuery> {
         let due = self
             .due
             .iter()
-            .filter(|(_, at)| !self.is_asking && **at <= now);
+            .filter(|(_, at)| !self.is_in_flight && **at <= now);
         let containers = |(id, _): (&TaskId, _)| Some((*id, required(observed.task(id)?)?));
-        let question: Question = due.filter_map(containers).collect();
-        self.is_asking |= !question.is_empty();
-        (!question.is_empty()).then_some(question)
+        let query: ConfirmationQuery = due.filter_map(containers).collect();
+        self.is_in_flight |= !query.is_empty();
+        (!query.is_empty()).then_some(query)
     }
 
-    /// Takes the containers that the runtime has as running. A task that is not confirmed is asked for again.
+    /// Confirms each queried task whose containers are all in `running`. The other tasks are queried again later.
     pub(super) fn answer(
         &mut self,
-        question: &Question,
+        query: &ConfirmationQuery,
         running: &BTreeSet<String>,
         observed: &mut Observed,
     ) {
-        self.is_asking = false;
-        for (task, containers) in question {
+        self.is_in_flight = false;
+        for (task, containers) in query {
             if containers.iter().all(|id| running.contains(id)) {
                 observed.confirm(*task);
             }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
     use crate::assigned::AssignedTask;
     use crate::gpus::tests::asking;
-    use crate::runtime::{Seen, Sighting, Tag};
+    use crate::runtime::{ListedContainer, ListedState, Tag};
 
     #[test]
     fn a_task_is_confirmed_only_by_an_answer_from_after_its_time() {
@@ -105,23 +105,23 @@ mod tests {
             ..AssignedTask::default()
         };
         assigned.replace(1, vec![(id, task)]);
-        let sighting = Sighting {
+        let entry = ListedContainer {
             tag,
             runtime_id: "c".to_owned(),
-            state: Seen::Running,
+            state: ListedState::Running,
             health: None,
         };
-        observed.absorb(vec![sighting], start, 0);
+        observed.apply_listing(vec![entry], start, 0);
         let touched = observed.settle(&mut assigned, start, 0);
         let mut confirmations = Confirmations::default();
         confirmations.note(&touched, (&assigned, &observed), start);
         assert_eq!(confirmations.ask(&observed, start + after / 2), None);
         for (running, is_steady) in [(BTreeSet::new(), false), (["c".to_owned()].into(), true)] {
-            let question = confirmations
+            let query = confirmations
                 .ask(&observed, start + after)
                 .expect("it is due");
             assert_eq!(confirmations.ask(&observed, start + after), None);
-            confirmations.answer(&question, &running, &mut observed);
+            confirmations.answer(&query, &running, &mut observed);
             assert_eq!(observed.summary(&assigned)[&id].is_steady, is_steady);
         }
     }

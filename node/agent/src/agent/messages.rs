@@ -1,4 +1,4 @@
-//! What the agent does with the messages of its session.
+//! Handles the events that the session passes to the agent's loop: registration, assignments, acknowledgements and disconnects.
 
 use std::time::Duration;
 
@@ -10,25 +10,25 @@ use crate::assigned;
 use crate::identity::Duplicate;
 use crate::observe::Observed;
 use crate::runtime::{Runtime, TaskId};
-use crate::session::Heard;
+use crate::session::SessionEvent;
 
 /// How long an agent that has started, or has heard from a leader, waits for its full set before it starts containers by itself.
-/// A session needs four round trips, so this is enough on a line with a round trip of 3 s.
+/// A session needs four round trips, so this is enough on a link with a round-trip time of 3 s.
 pub(super) const FULL_SET_WAIT: Duration = Duration::from_secs(15);
 
 impl<R: Runtime> Agent<R> {
-    pub(super) fn hear(&mut self, word: Heard) {
-        match word {
-            Heard::Welcome {
+    pub(super) fn handle_event(&mut self, event: SessionEvent) {
+        match event {
+            SessionEvent::Welcome {
                 session,
                 instance_id,
                 all_ids,
                 is_new,
             } => {
                 self.session = session;
-                self.reporter.start_over();
+                self.reporter.reset();
                 if is_new {
-                    self.assigned.start_over();
+                    self.assigned.reset();
                 }
                 self.stored.set_instance(&instance_id);
                 self.inspection.set_instance(&instance_id);
@@ -37,8 +37,8 @@ impl<R: Runtime> Agent<R> {
                 self.instances = all_ids;
                 self.starts_from = None;
             }
-            Heard::Contested => self.starts_from = Some(Instant::now() + FULL_SET_WAIT),
-            Heard::FullSet(set) => {
+            SessionEvent::Contested => self.starts_from = Some(Instant::now() + FULL_SET_WAIT),
+            SessionEvent::FullSet(set) => {
                 let tasks = self.parse(set.assignments);
                 self.assigned.replace(set.applied_index, tasks);
                 self.starts_from = Some(Instant::now());
@@ -46,7 +46,7 @@ impl<R: Runtime> Agent<R> {
                 self.reporter.open();
                 self.release_unknown();
             }
-            Heard::Delta(delta) => {
+            SessionEvent::Delta(delta) => {
                 let tasks = self.parse(delta.assignments);
                 let forgotten = delta
                     .forgotten_task_ids
@@ -55,7 +55,7 @@ impl<R: Runtime> Agent<R> {
                     .collect();
                 self.assigned.change(delta.applied_index, tasks, forgotten);
             }
-            Heard::Ack(seq) => {
+            SessionEvent::Ack(seq) => {
                 for id in self.reporter.acknowledge(seq) {
                     self.observed.acknowledge(id);
                 }
@@ -63,12 +63,12 @@ impl<R: Runtime> Agent<R> {
                     self.observed.release_exits(id);
                 }
             }
-            Heard::Parted => {
-                self.reporter.start_over();
+            SessionEvent::Disconnected => {
+                self.reporter.reset();
                 self.starts_from
                     .get_or_insert(Instant::now() + FULL_SET_WAIT);
             }
-            Heard::Duplicate(duplicate) => self.give_up_instance(duplicate),
+            SessionEvent::Duplicate(duplicate) => self.give_up_instance(duplicate),
         }
     }
 
@@ -77,13 +77,13 @@ impl<R: Runtime> Agent<R> {
         assignments.into_iter().filter_map(parse).collect()
     }
 
-    /// Another agent keeps the instance.
+    /// Stops acting for the instance, because the control plane has decided that it belongs to another agent.
     fn give_up_instance(&mut self, duplicate: Duplicate) {
-        self.assigned.start_over();
+        self.assigned.reset();
         self.stored.set_instance("");
         match duplicate {
             Duplicate::OnOwnMachine => {
-                // Every container is now of a former instance, and is stopped.
+                // Every container now belongs to a former instance, so the planner stops it.
                 self.observed.instance_id.clear();
                 self.observed.touch_all(&self.assigned);
                 self.inspection.supersede_copies();
@@ -96,9 +96,9 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// The instance was removed from its cluster.
+    /// Drops all assignments, because the instance was removed from its cluster.
     pub(super) fn begin_removal(&mut self) {
-        self.assigned.start_over();
+        self.assigned.reset();
         self.observed.is_removed = true;
         self.observed.touch_all(&self.assigned);
     }

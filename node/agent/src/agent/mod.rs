@@ -1,5 +1,8 @@
-//! The agent itself: one loop that hears the session, the runtime and the clock, keeps the picture, asks `plan` what to do, has
-//! it done, and tells the control plane what it sees. It holds nothing that it could not find again from labels, its stored assignments and a full set.
+//! The agent's event loop.
+//!
+//! Each turn takes an event from the session, the runtime or a timer and updates the observed state. It then starts the actions
+//! that `plan` returns, and reports changes to the control plane. After a restart, all state can be rebuilt from container
+//! labels, the stored assignments and a full set (the complete list of assignments that a node sends).
 
 mod confirmations;
 mod messages;
@@ -18,7 +21,7 @@ use tracing::{debug, info, warn};
 pub use wiring::{Environment, run_in, run_with_hooks, run_with_runners};
 pub(crate) use wiring::{Services, run_with};
 
-use self::confirmations::{Confirmations, Question};
+use self::confirmations::{ConfirmationQuery, Confirmations};
 use crate::assigned::Assigned;
 use crate::clock::Clock;
 use crate::config::AgentError;
@@ -28,40 +31,41 @@ use crate::launch::Launcher;
 use crate::metadata::{Query, TaskView};
 use crate::monitor::Monitor;
 use crate::observe::Observed;
-use crate::plan::{Action, Keep, plan};
+use crate::plan::{Action, Retention, plan};
 use crate::report::Reporter;
 use crate::runtime::{
-    ContainerSpec, Key, Port, Release, Runtime, RuntimeError, Sighting, StartError, Started,
+    ContainerSpec, Key, ListedContainer, Port, Release, Runtime, RuntimeError, StartError, Started,
     StopSignal, TaskId, with_causes,
 };
-use crate::session::{Heard, Numbered, Session};
+use crate::session::{Session, SessionEvent, SessionReport};
 use crate::stored::Stored;
 
-/// Deadlines (stop timeouts, cleanups) are looked at this often.
+/// How often deadlines (stop timeouts, cleanups) are checked.
 const TICK: Duration = Duration::from_millis(500);
-/// Every so many ticks the runtime is asked though it has not called: something may have been missed.
-const LOOK_EVERY: u32 = 10;
-/// Every so many ticks all tasks are gone through, though nothing has changed them, for the same reason. It costs what is here, not what happens.
+/// Ticks between periodic container listings, which catch runtime events that were missed.
+const LIST_EVERY: u32 = 10;
+/// Ticks between reviews of all tasks, which catch missed changes. A review's cost grows with the number of tasks.
 const REVIEW_EVERY: u32 = 120;
-/// On its way out the agent lets started work come to its end, so that no half-made container is left.
-const FAREWELL: Duration = Duration::from_secs(5);
+/// How long shutdown waits for operations in flight, so that no half-created container is left.
+const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
 
 /// A runtime that takes longer than this to list its containers is hung.
 const LIST_WAIT: Duration = Duration::from_secs(30);
 /// The runtime counts as down after this many failed listings in a row.
 const FAILURES_UNTIL_DOWN: u32 = 2;
 
-/// Work done elsewhere, come to its end.
-enum Done {
+/// The result of a background operation.
+enum Completion {
     Started(Key, Result<Started, StartError>),
     Signalled(Key, Result<(), RuntimeError>),
     Removed(Key, Result<(), RuntimeError>),
     Released(TaskId, Result<(), RuntimeError>),
-    Looked(Instant, Result<Vec<Sighting>, RuntimeError>),
-    /// With the containers that run.
-    Confirmed(Question, BTreeSet<String>),
+    Listed(Instant, Result<Vec<ListedContainer>, RuntimeError>),
+    /// The query, and the runtime ids of those of its containers that are running.
+    Confirmed(ConfirmationQuery, BTreeSet<String>),
 }
 
+/// The state of the event loop.
 struct Agent<R> {
     runtime: Arc<R>,
     launcher: Arc<Launcher<R>>,
@@ -79,28 +83,28 @@ struct Agent<R> {
     cleanup_wait: Duration,
     /// Ids of the GPUs that containers may be given.
     gpus: BTreeSet<String>,
-    /// Whose containers are this agent's: the present instance id and those given up.
+    /// The instance ids whose containers this agent manages: its current id and its former ids.
     instances: Vec<String>,
     assigned: Assigned,
     stored: Arc<Stored>,
     /// Identifies this boot of the machine.
     boot: String,
-    /// No container is started before this, because a full set may be on its way. `None` while it is.
+    /// No container starts before this time, because a full set may still arrive. `None` between registration and the full set.
     starts_from: Option<Instant>,
     observed: Observed,
     reporter: Reporter,
-    reports: mpsc::Sender<Numbered>,
+    reports: mpsc::Sender<SessionReport>,
     own_ports: watch::Sender<BTreeMap<TaskId, Vec<Port>>>,
-    /// Number of the conversation under way.
+    /// The number of the current session.
     session: u64,
-    /// Owns everything that is being done; nothing in it outlives the agent.
-    work: JoinSet<Done>,
-    /// By these, starts under way can be given up.
+    /// Owns all background operations, so that none outlives the agent.
+    work: JoinSet<Completion>,
+    /// Cancels the container starts that are in flight.
     cancels: BTreeMap<Key, CancellationToken>,
-    poke: Arc<Notify>,
-    is_looking: bool,
-    must_look_again: bool,
-    /// A listing begun before this may still show what is gone.
+    wakeup: Arc<Notify>,
+    is_listing: bool,
+    must_list_again: bool,
+    /// When a container was last removed. A listing that began earlier may still include that container.
     removed_at: Option<Instant>,
 }
 
@@ -108,21 +112,21 @@ impl<R: Runtime> Agent<R> {
     async fn run(
         mut self,
         session: Session,
-        (mut heard, mut queries): (mpsc::Receiver<Heard>, mpsc::Receiver<Query>),
+        (mut events, mut queries): (mpsc::Receiver<SessionEvent>, mpsc::Receiver<Query>),
         shutdown: CancellationToken,
         mut turn: impl FnMut(),
     ) -> Result<(), AgentError> {
         let runtime = self.runtime.clone();
-        let poke = self.poke.clone();
-        let mut talking = std::pin::pin!(session.run(shutdown.clone()));
-        let mut watching = std::pin::pin!(runtime.watch(poke.clone()));
+        let wakeup = self.wakeup.clone();
+        let mut sessions = std::pin::pin!(session.run(shutdown.clone()));
+        let mut watching = std::pin::pin!(runtime.watch(wakeup.clone()));
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut ticks = 0_u32;
         let stored = Arc::clone(&self.stored);
         let mut removal = None;
         let ended = loop {
-            self.go_on();
+            self.reconcile();
             turn();
             if let Some(error) =
                 removal.take_if(|_| self.is_removal_complete() || shutdown.is_cancelled())
@@ -130,7 +134,7 @@ impl<R: Runtime> Agent<R> {
                 break Err(error);
             }
             tokio::select! {
-                ended = &mut talking, if removal.is_none() => match ended {
+                ended = &mut sessions, if removal.is_none() => match ended {
                     Err(error @ AgentError::Removed(_)) => {
                         self.begin_removal();
                         removal = Some(error);
@@ -139,10 +143,10 @@ impl<R: Runtime> Agent<R> {
                 },
                 () = stored.stop_written.notified() => {}
                 never = &mut watching => match never {},
-                Some(word) = heard.recv() => self.hear(word),
+                Some(event) = events.recv() => self.handle_event(event),
                 Some((task, respond)) = queries.recv() => drop(respond.send(self.view(&task))),
                 Some(done) = self.work.join_next() => self.finish(done.expect("work does not panic and is not aborted")),
-                () = poke.notified() => self.look(),
+                () = wakeup.notified() => self.start_listing(),
                 _ = tick.tick() => {
                     ticks = ticks.wrapping_add(1);
                     self.confirm_due();
@@ -151,24 +155,24 @@ impl<R: Runtime> Agent<R> {
                         self.observed.touch_all(&self.assigned);
                         self.release_unknown();
                     } else {
-                        self.observed.touch_ending();
+                        self.observed.touch_tasks_with_deadlines();
                     }
-                    if ticks.is_multiple_of(LOOK_EVERY) || self.failed_listings > 0 {
-                        self.look();
+                    if ticks.is_multiple_of(LIST_EVERY) || self.failed_listings > 0 {
+                        self.start_listing();
                     }
                 }
             }
         };
-        self.part().await;
+        self.shut_down().await;
         ended
     }
 
-    /// Draws conclusions, begins what is to be done, and reports: all for the tasks that were touched since the last turn.
-    fn go_on(&mut self) {
+    /// Updates task states, starts the planned actions and reports. Covers only the tasks that changed since the last turn.
+    fn reconcile(&mut self) {
         let (now, wall_ms) = (Instant::now(), self.clock.wall_ms());
         self.observed.undecided = self.inspection.undecided();
         let touched = self.observed.settle(&mut self.assigned, now, wall_ms);
-        let keep = Keep {
+        let keep = Retention {
             wait: self.cleanup_wait,
             wall_ms,
         };
@@ -195,16 +199,16 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn confirm_due(&mut self) {
-        let Some(question) = self.confirmations.ask(&self.observed, Instant::now()) else {
+        let Some(query) = self.confirmations.ask(&self.observed, Instant::now()) else {
             return;
         };
         let (runtime, instances) = (self.runtime.clone(), self.instances.clone());
         self.work.spawn(async move {
-            let ids: Vec<&String> = question.values().flatten().collect();
+            let ids: Vec<&String> = query.values().flatten().collect();
             let answer = timeout(LIST_WAIT, runtime.running_among(&instances, &ids)).await;
             // A runtime that fails is reported by the listings.
             let running = answer.ok().and_then(Result::ok).unwrap_or_default();
-            Done::Confirmed(question, running)
+            Completion::Confirmed(query, running)
         });
     }
 
@@ -234,10 +238,10 @@ impl<R: Runtime> Agent<R> {
         }
         let runtime = self.runtime.clone();
         self.work
-            .spawn(async move { Done::Released(task, runtime.release(task, stage).await) });
+            .spawn(async move { Completion::Released(task, runtime.release(task, stage).await) });
     }
 
-    /// Removes what is left of tasks that are neither assigned nor here: an agent died over them, or a release failed.
+    /// Frees the resources of tasks that are neither assigned nor observed. An agent crash or a failed release leaves such resources.
     fn release_unknown(&mut self) {
         for task in self.runtime.unreleased() {
             if self.assigned.is_complete()
@@ -249,7 +253,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Tells the control plane what is new of these tasks, and of those that it could not be told of before.
+    /// Reports changes of the `touched` tasks. If no report can be sent now, the tasks stay marked for the next turn.
     fn report(&mut self, touched: BTreeSet<TaskId>) {
         let Some(room) = self
             .reports
@@ -278,7 +282,7 @@ impl<R: Runtime> Agent<R> {
                 full = report.full,
                 "reporting"
             );
-            room.send(Numbered {
+            room.send(SessionReport {
                 session: self.session,
                 report,
             });
@@ -320,7 +324,7 @@ impl<R: Runtime> Agent<R> {
             Action::Kill(key) => self.signal(key, StopSignal::Kill, now),
             Action::Remove(key) => self.remove(key),
             Action::Forget(task) => {
-                debug!(%task, "forgotten");
+                debug!(%task, "forgetting the task");
                 self.observed.forget(task);
                 self.released.remove(&task);
                 self.release(task, Release::Removed);
@@ -329,7 +333,7 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn start(&mut self, mut spec: ContainerSpec, is_restart: bool, now: Instant) {
-        info!(container = %spec.tag.key, image = %spec.image, is_restart, "starting");
+        info!(container = %spec.tag.key, image = %spec.image, is_restart, "starting the container");
         let chosen = gpus::choose(&spec, &self.gpus, &self.observed);
         let equipped = chosen.map(|gpus| spec.tag.gpus = gpus);
         self.observed.starting(&spec, now);
@@ -349,7 +353,7 @@ impl<R: Runtime> Agent<R> {
             if let Some(((monitor, tag), started)) = monitored.zip(result.as_ref().ok()) {
                 monitor.note_start(tag, started.runtime_id.clone(), now);
             }
-            Done::Started(key, result)
+            Completion::Started(key, result)
         });
     }
 
@@ -364,10 +368,10 @@ impl<R: Runtime> Agent<R> {
         let Some(id) = container.runtime_id.clone() else {
             return;
         };
-        info!(container = %key, ?signal, "stopping");
+        info!(container = %key, ?signal, "stopping the container");
         let runtime = self.runtime.clone();
         self.work
-            .spawn(async move { Done::Signalled(key, runtime.signal(&id, signal).await) });
+            .spawn(async move { Completion::Signalled(key, runtime.signal(&id, signal).await) });
     }
 
     fn remove(&mut self, key: Key) {
@@ -377,24 +381,24 @@ impl<R: Runtime> Agent<R> {
         let Some(id) = container.runtime_id.clone() else {
             return;
         };
-        debug!(container = %key, "removing");
+        debug!(container = %key, "removing the container");
         container.is_being_removed = true;
         let (runtime, monitor) = (self.runtime.clone(), self.monitor.clone());
         self.work.spawn(async move {
             if let Some(monitor) = monitor {
                 monitor.collected(&id).await;
             }
-            Done::Removed(key, runtime.remove(&id).await)
+            Completion::Removed(key, runtime.remove(&id).await)
         });
     }
 
-    fn look(&mut self) {
-        if self.is_looking {
-            // What called now may have come too late for the look under way.
-            self.must_look_again = true;
+    fn start_listing(&mut self) {
+        if self.is_listing {
+            // The listing in flight may have begun before the event that caused this call.
+            self.must_list_again = true;
             return;
         }
-        (self.is_looking, self.must_look_again) = (true, false);
+        (self.is_listing, self.must_list_again) = (true, false);
         let (runtime, instances, began) =
             (self.runtime.clone(), self.instances.clone(), Instant::now());
         self.work.spawn(async move {
@@ -403,17 +407,19 @@ impl<R: Runtime> Agent<R> {
                 doing: "list containers".to_owned(),
                 source: std::io::ErrorKind::TimedOut.into(),
             };
-            Done::Looked(began, listing.map_err(hung).flatten())
+            Completion::Listed(began, listing.map_err(hung).flatten())
         });
     }
 
-    fn finish(&mut self, done: Done) {
+    fn finish(&mut self, done: Completion) {
         let now = Instant::now();
         match done {
-            Done::Started(key, result) => {
+            Completion::Started(key, result) => {
                 match &result {
-                    Ok(_) => info!(container = %key, "started"),
-                    Err(reason) => warn!(container = %key, %reason, "not started"),
+                    Ok(_) => info!(container = %key, "started the container"),
+                    Err(reason) => {
+                        warn!(container = %key, %reason, "the container failed to start")
+                    }
                 }
                 self.cancels.remove(&key);
                 let container = self.observed.container(&key);
@@ -423,38 +429,38 @@ impl<R: Runtime> Agent<R> {
                 self.observed
                     .start_ended(&key, result, now, self.clock.wall_ms());
             }
-            Done::Signalled(key, Err(error)) => {
-                warn!(container = %key, error = &error as &dyn std::error::Error, "not signalled");
+            Completion::Signalled(key, Err(error)) => {
+                warn!(container = %key, error = &error as &dyn std::error::Error, "cannot send a signal to the container");
             }
-            Done::Signalled(_, Ok(())) | Done::Released(_, Ok(())) => {}
-            Done::Released(task, Err(error)) => {
-                warn!(%task, error = &error as &dyn std::error::Error, "task resources not removed");
-                // Tried again with the next tick.
+            Completion::Signalled(_, Ok(())) | Completion::Released(_, Ok(())) => {}
+            Completion::Released(task, Err(error)) => {
+                warn!(%task, error = &error as &dyn std::error::Error, "cannot remove the task's resources; will retry");
+                // The next tick retries the release.
                 self.released.remove(&task);
             }
-            Done::Removed(key, result) => {
+            Completion::Removed(key, result) => {
                 self.removed_at = Some(now);
                 match result {
                     Ok(()) => self.observed.removed(&key),
-                    // The next listing that shows it takes the mark away, and so it is tried again.
+                    // The next listing that includes the container clears `is_being_removed`, which causes a retry.
                     Err(error) => {
-                        warn!(container = %key, error = &error as &dyn std::error::Error, "not removed");
+                        warn!(container = %key, error = &error as &dyn std::error::Error, "cannot remove the container; will retry");
                     }
                 }
             }
-            Done::Confirmed(question, running) => {
+            Completion::Confirmed(query, running) => {
                 self.confirmations
-                    .answer(&question, &running, &mut self.observed);
+                    .answer(&query, &running, &mut self.observed);
             }
-            Done::Looked(began, result) => {
-                self.is_looking = false;
+            Completion::Listed(began, result) => {
+                self.is_listing = false;
                 let is_stale = self.removed_at.is_some_and(|at| at >= began);
-                if is_stale || self.must_look_again {
-                    self.look();
+                if is_stale || self.must_list_again {
+                    self.start_listing();
                 }
                 self.note_health(result.as_ref().err());
                 if let Some(listing) = result.ok().filter(|_| !is_stale) {
-                    self.absorb(listing, began);
+                    self.apply_listing(listing, began);
                 }
             }
         }
@@ -479,11 +485,14 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    fn absorb(&mut self, listing: Vec<Sighting>, began: Instant) {
+    fn apply_listing(&mut self, listing: Vec<ListedContainer>, began: Instant) {
         self.monitor
             .iter()
             .for_each(|monitor| monitor.note_listing(&listing, began));
-        for key in self.observed.absorb(listing, began, self.clock.wall_ms()) {
+        for key in self
+            .observed
+            .apply_listing(listing, began, self.clock.wall_ms())
+        {
             let container = self.observed.container(&key);
             if let Some(health) = container.and_then(|container| container.health.as_ref()) {
                 // A check may print a secret of its container.
@@ -496,17 +505,20 @@ impl<R: Runtime> Agent<R> {
                 } else {
                     ""
                 };
-                info!(container = %key, health = health.status.as_str(), ?output, "checked");
+                // Debug bundles redact `output` only in lines that contain the word "checked".
+                info!(container = %key, health = health.status.as_str(), ?output, "checked the container's health");
             }
         }
     }
 
-    /// Lets starts come to their end or give up; what runs, runs on.
-    async fn part(&mut self) {
+    /// Cancels container starts and waits for operations in flight. Running containers keep running.
+    async fn shut_down(&mut self) {
         self.cancels.values().for_each(CancellationToken::cancel);
         let all_done = async { while self.work.join_next().await.is_some() {} };
-        if timeout(FAREWELL, all_done).await.is_err() {
-            warn!("work under way is given up; what it leaves is found at the next start");
+        if timeout(SHUTDOWN_WAIT, all_done).await.is_err() {
+            warn!(
+                "shutting down with unfinished container operations; the agent will find their containers at its next start"
+            );
         }
     }
 }

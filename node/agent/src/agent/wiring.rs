@@ -35,12 +35,12 @@ use crate::session::Session;
 use crate::stored::Stored;
 use crate::volumes::VolumeRunner;
 
-/// Words from the session that wait for the agent; it is always quicker than a node.
+/// Capacity of the queue of session events. The agent's loop consumes them faster than a node sends them.
 const INBOX: usize = 64;
-/// Reports on their way to the session, which is as quick as the agent. Beyond that they wait for the next turn.
+/// Capacity of the queue of reports to the session. When the queue is full, a report waits for the loop's next turn.
 const REPORTS: usize = 4;
 
-/// What only an agent on a real machine has.
+/// The optional services that an agent has on a real machine, but not in a simulation.
 #[derive(Default)]
 pub(crate) struct Services {
     pub(crate) metadata: Option<(Endpoint, mpsc::UnboundedReceiver<Listening>)>,
@@ -56,33 +56,33 @@ pub(crate) struct Services {
     pub(crate) proxy: Option<Arc<ProxyOnly>>,
 }
 
-/// All that an agent meets beside itself. A real machine's is made of [`Config`](crate::Config) by [`run`](crate::run).
+/// The external dependencies of an agent. On a real machine, [`run`](crate::run) builds them from [`Config`](crate::Config).
 #[derive(Debug)]
 pub struct Environment<R> {
-    /// The nodes to begin with.
+    /// The nodes to contact first.
     pub nodes: Addresses,
-    /// Who the agent is.
+    /// The agent's stored identity.
     pub identity: Identity,
-    /// What it has to offer.
+    /// The machine's resources and attributes.
     pub host: Host,
-    /// What runs its containers.
+    /// The container runtime.
     pub runtime: R,
-    /// How it reaches nodes.
+    /// Opens connections to nodes.
     pub connect: Connect,
-    /// Its wall clock.
+    /// The wall clock.
     pub clock: Clock,
     /// How long the containers of an ended task stay after its end.
     pub cleanup_wait: Duration,
 }
 
-/// Runs an agent in these surroundings until `shutdown`, or until it must not go on. Its tasks run on in either case, also where the future is
-/// dropped, which is how an agent is killed.
+/// Runs an agent in `environment` until `shutdown` or a fatal error. Dropping the future kills the agent. Its tasks keep running
+/// in all these cases.
 ///
-/// `turn` is called once the agent has its runtime and knows its containers, and from then on with every turn of its loop, twice a second at
-/// least: who hears no more of it has an agent that hangs.
+/// `turn` is a watchdog callback. It is first called when the agent has listed its containers, and then on every turn of the
+/// loop, at least twice a second. If the calls stop, the agent is hung.
 ///
 /// # Errors
-/// If the runtime does not answer at the start, the identity cannot be kept, or the control plane refuses this agent for good.
+/// If the runtime does not respond at startup, the identity cannot be stored, or the control plane permanently rejects this agent.
 pub async fn run_in<R: Runtime>(
     environment: Environment<R>,
     shutdown: CancellationToken,
@@ -91,7 +91,7 @@ pub async fn run_in<R: Runtime>(
     run_with(environment, Services::default(), shutdown, turn).await
 }
 
-/// As [`run_in`], with hooks. Their names belong among the host's attributes.
+/// Like [`run_in`], but also runs hooks. The caller must add the hooks' names to the host's attributes.
 ///
 /// # Errors
 /// As [`run_in`].
@@ -104,7 +104,7 @@ pub async fn run_with_hooks<R: Runtime>(
     run_with_runners(environment, (hooks, None), shutdown, turn).await
 }
 
-/// As [`run_with_hooks`], also with the steps of volume jobs.
+/// Like [`run_with_hooks`], but also runs the steps of volume jobs.
 ///
 /// # Errors
 /// As [`run_in`].
@@ -158,7 +158,7 @@ pub(crate) async fn run_with<R: Runtime>(
         containers = found.len(),
         "found the containers of the previous agent"
     );
-    let (heard_by, heard) = mpsc::channel(INBOX);
+    let (event_sender, events) = mpsc::channel(INBOX);
     let (reports, reports_out) = mpsc::channel(REPORTS);
     let mut observed = Observed::new(identity.instance_id().to_owned());
     // Owns the tasks that end with the agent.
@@ -168,7 +168,7 @@ pub(crate) async fn run_with<R: Runtime>(
         let running = Arc::clone(monitor).run();
         servers.spawn(async move { match running.await {} });
     }
-    observed.absorb(found, began, clock.wall_ms());
+    observed.apply_listing(found, began, clock.wall_ms());
     let stored = Arc::new(Stored::open(
         identity.store().assignments(),
         identity.instance_id(),
@@ -189,7 +189,7 @@ pub(crate) async fn run_with<R: Runtime>(
     }
     let storing = Arc::clone(&stored).run();
     servers.spawn(async move { match storing.await {} });
-    // The first turn fills it, before the session speaks.
+    // The loop's first turn fills in the ports before the session registers.
     let (own_ports, own_ports_out) = watch::channel(BTreeMap::new());
     let (gpus, zone) = (
         host.gpus.clone(),
@@ -229,7 +229,7 @@ pub(crate) async fn run_with<R: Runtime>(
         connect,
         own_ports: own_ports_out,
         reports: reports_out,
-        heard: heard_by,
+        events: event_sender,
         runtime_error: runtime_error_out,
         requests,
         network,
@@ -273,13 +273,13 @@ pub(crate) async fn run_with<R: Runtime>(
         session: 0,
         work: JoinSet::new(),
         cancels: BTreeMap::new(),
-        poke: Arc::new(Notify::new()),
-        is_looking: false,
-        must_look_again: false,
+        wakeup: Arc::new(Notify::new()),
+        is_listing: false,
+        must_list_again: false,
         removed_at: None,
     };
     let ended = agent
-        .run(session, (heard, queries_out), shutdown, turn)
+        .run(session, (events, queries_out), shutdown, turn)
         .await;
     // These tasks hold the task network, which the caller may remove next.
     servers.shutdown().await;

@@ -17,7 +17,7 @@ const LINK_LOCAL: Ipv4Addr = Ipv4Addr::new(169, 254, 170, 2);
 const REFRESH_AFTER: Duration = Duration::from_secs(3600);
 const USABLE_FOR: Duration = Duration::from_secs(6 * 3600 - 60);
 
-/// The route for a container that reaches the metadata endpoint by `route`.
+/// The route to the credentials endpoint, for a container that reaches the metadata endpoint by `route`.
 pub(super) fn route(route: &MetadataRoute) -> MetadataRoute {
     match route {
         MetadataRoute::Address(address) if !address.is_loopback() => link_local_route(),
@@ -34,7 +34,7 @@ pub(super) fn has_link_local_address() -> bool {
     std::net::UdpSocket::bind((LINK_LOCAL, 0)).is_ok()
 }
 
-/// Adds it to the loopback interface, where containers reach it through their gateway. It stays until the machine restarts.
+/// Adds the link-local address to the loopback interface, where containers reach it through their gateway. It stays until a reboot.
 pub(super) fn add_link_local_address() -> Result<(), String> {
     let mut command = Command::new("ip");
     let done = command

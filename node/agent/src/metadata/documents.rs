@@ -1,4 +1,4 @@
-//! The JSON documents of the metadata endpoint, with the member names of Amazon's agent. Pure.
+//! The JSON documents of the metadata endpoint, with the member names of Amazon's agent. Does no I/O.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ impl TaskView {
         }
     }
 
-    /// `tag` is that of any of its containers.
+    /// Builds the task document. `tag` may come from any container of the task.
     pub(super) fn task(&self, tag: &Tag, containers: Vec<Value>) -> Value {
         let (pull_started_ms, pull_stopped_ms) = self.observed.pull_ms();
         let time = |ms: i64| {

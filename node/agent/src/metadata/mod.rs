@@ -1,8 +1,8 @@
 //! The task metadata endpoint (version 4), the task protection endpoint and the container credentials endpoint.
 //!
-//! A container's URL holds its key and a MAC of it, so it cannot read another task's metadata. Each of its URLs has another MAC, so one that a
-//! program prints does not reveal the others. Port and MAC key are kept in the data directory,
-//! so the URL stays valid when the agent restarts.
+//! A container's URL holds the container's `Key` and a MAC of that key, so a container cannot read another task's metadata. Each
+//! endpoint uses a different MAC, so a leaked URL does not reveal the other URLs. The port and the MAC key are kept in the data
+//! directory, so URLs stay valid when the agent restarts.
 
 mod credentials;
 mod documents;
@@ -205,7 +205,7 @@ impl Endpoint {
     }
 }
 
-/// The port of the agent that `config` describes, or the one that it would take as the machine's only agent.
+/// The metadata port of the agent that `config` describes: the configured port, else the stored port, else the default.
 pub(crate) fn expected_port(config: &Config) -> u16 {
     let stored = || Some(Stored::read(&config.data_dir)?.port);
     config

@@ -1,4 +1,4 @@
-//! The metadata port of an agent without the setting. A machine's first agent gets the fixed one that firewall rules name.
+//! Chooses the metadata port when none is configured. A machine's first agent gets the default port, which firewall rules name.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -9,10 +9,10 @@ use std::path::Path;
 use crate::clock;
 
 pub(super) const DEFAULT: u16 = 6577;
-/// Further agents draw from this many, starting at the port of Amazon's agent.
+/// Further agents pick a random port among `DRAWN_COUNT` ports that start here, at the port of Amazon's agent.
 const DRAWN_FIRST: u16 = 51679;
 const DRAWN_COUNT: usize = 2000;
-/// Names the data directory that has the default port, which stays its own while its agent is stopped. Only root can write it.
+/// A file that names the data directory that owns the default port, even while its agent is stopped. Only root can write the file.
 const RESERVATION: &str = "/run/quorate-metadata-port";
 
 pub(super) fn choose(data_dir: &Path) -> u16 {
@@ -24,7 +24,7 @@ pub(super) fn choose(data_dir: &Path) -> u16 {
         .unwrap_or(DRAWN_FIRST)
 }
 
-/// Returns whether the default port is this data directory's.
+/// Tries to reserve the default port. Returns whether `data_dir` now owns it.
 pub(super) fn reserve_default(data_dir: &Path) -> bool {
     reserve(Path::new(RESERVATION), data_dir).unwrap_or(false)
 }

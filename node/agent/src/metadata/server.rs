@@ -33,7 +33,7 @@ const CONNECTIONS_MAX: usize = 256;
 const CONNECTION_WAIT: Duration = Duration::from_secs(15);
 /// How long a request that needs the control plane waits for it.
 const NODE_WAIT: Duration = Duration::from_secs(10);
-/// SDKs give up after one or two seconds.
+/// Timeout for the lookups of a credentials request. SDKs give up after one or two seconds.
 const REFRESH_WAIT: Duration = Duration::from_millis(500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BODY_MAX_BYTES: usize = 1024;
@@ -212,7 +212,7 @@ impl<R: Runtime> Server<R> {
         Ok(fetched)
     }
 
-    /// A URL that has leaked is of no use in another container. While the runtime does not answer, the URL alone decides.
+    /// Checks that the request comes from the task, so that other containers cannot use a leaked URL. Passes if the runtime does not respond.
     async fn is_of_task(&self, origin: Origin, key: &Key) -> bool {
         match origin {
             Origin::Host => true,

@@ -1,4 +1,4 @@
-//! Turns a container's bytes into log events: valid UTF-8, bounded in size, numbered, and with times that never go back. Pure.
+//! Turns a container's bytes into log events: valid UTF-8, bounded in size, numbered, and with times that never go back. Does no I/O.
 
 use quorate_logstore::{BlockBuilder, EVENT_BYTES_MAX, Line};
 use regex::{Regex, RegexBuilder};
@@ -18,7 +18,7 @@ struct Unfinished {
     is_stderr: bool,
 }
 
-/// A part of the collector's checkpoint.
+/// The assembler's state, which is saved in the collector's checkpoint.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct AssemblerState {
     #[prost(uint64, tag = "1")]
@@ -96,7 +96,7 @@ impl Assembler {
             }
         }
         while line.len() > EVENT_BYTES_MAX {
-            // Not inside a character, whose further bytes are 10xxxxxx.
+            // Do not cut inside a UTF-8 character. Continuation bytes are 10xxxxxx.
             let cut = (EVENT_BYTES_MAX - 3..=EVENT_BYTES_MAX)
                 .rfind(|place| line[*place] & 0xc0 != 0x80)
                 .unwrap_or(EVENT_BYTES_MAX);
@@ -169,7 +169,7 @@ impl Assembler {
         (self.state.next_seq - 1, self.state.last_time_ms)
     }
 
-    /// Adds a line of Quorate's own.
+    /// Adds a message from Quorate to the container's log.
     pub(super) fn notice(&mut self, text: &str, time_ms: i64) {
         self.finish_event();
         self.emit(time_ms, true, &format!("[quorate] {text}"));
@@ -185,7 +185,7 @@ impl Assembler {
         self.notice(&text, until_ms);
     }
 
-    /// Call it when there is nothing more to read for now.
+    /// Completes a multiline event that has timed out. Call this when there is nothing more to read for now.
     pub(super) fn idle(&mut self, now_ms: i64) {
         if !(0..MULTILINE_IDLE_MS).contains(&(now_ms - self.extended_at_ms)) {
             self.finish_event();
@@ -202,7 +202,7 @@ impl Assembler {
         }
     }
 
-    /// The container has ended.
+    /// Flushes unfinished lines and appends the end marker, after the container has exited.
     pub(super) fn end(&mut self, time_ms: i64) {
         self.finish_lines(time_ms);
         self.finish_event();

@@ -1,4 +1,4 @@
-//! Reads one container's output into its spool, from where the spool's last block left off.
+//! Reads one container's output into its spool (its on-disk log buffer). After a restart it resumes at the checkpoint in the last block.
 
 use std::borrow::Cow;
 use std::io;
@@ -20,19 +20,19 @@ use super::{Monitor, local_log};
 use crate::clock;
 use crate::runtime::access::{Container, LogSource, Piece, Pieces};
 
-/// The pause after everything has been read. A line waits about half of it.
+/// The poll interval once all output has been read. It delays a line by half of this time on average.
 const POLL: Duration = Duration::from_millis(200);
-/// After so many empty reads no multi-line event is open, and only the files' sizes are watched.
+/// After this many empty reads, no multiline event is open. The container counts as quiet, and only its file sizes are polled.
 const QUIET_AFTER: u32 = 10;
-/// Then a file is read after so many polls at the latest, since it may be truncated and written to the same size.
+/// A quiet container's files are still read after this many polls, because a file may be truncated and rewritten to the same size.
 const QUIET_POLLS: u32 = 150;
-/// The same for a container that writes so fast that small files could rotate away meanwhile.
+/// The poll interval for a container that writes so fast that small files could be rotated away within `POLL`.
 const BUSY_POLL: Duration = Duration::from_millis(20);
 const BUSY_BYTES: usize = 32 << 10;
 const RETRY: Duration = Duration::from_secs(1);
 /// Holds any record of `json-file`: 16 KiB of text, which escaping can make six times as long.
 const JSON_READ_BYTES: usize = 128 << 10;
-/// Replacing invalid UTF-8 can triple it, and the block must stay within its limit.
+/// The read size for plain text. Replacing invalid UTF-8 can triple the size, and the block must stay within its limit.
 const PLAIN_READ_BYTES: usize = 64 << 10;
 
 /// How far one stream has been read through the engine's API: the last time, and the number of pieces with that time.
@@ -44,7 +44,7 @@ struct EnginePosition {
     pieces: u64,
 }
 
-/// Stored with each block.
+/// The collector's read position, which is stored with each block.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Checkpoint {
     #[prost(message, optional, tag = "1")]
@@ -53,7 +53,7 @@ struct Checkpoint {
     files: Vec<Position>,
     #[prost(message, repeated, tag = "3")]
     engine: Vec<EnginePosition>,
-    /// The exit up to which the output is complete.
+    /// The time of the container exit up to which all output has been collected.
     #[prost(int64, optional, tag = "4")]
     exited_at_ms: Option<i64>,
 }
@@ -66,30 +66,31 @@ struct JsonRecord<'a> {
     time: &'a str,
 }
 
-/// The part that blocks.
+/// Reads log files and appends to the spool. Its methods do blocking I/O.
 struct Collector {
     source: Source,
     spool: SharedSpool,
     assembler: Assembler,
-    /// One for Docker's file, two for a process, none for the engine's API.
+    /// The log files: one for a Docker container, two for a process, and none if output comes through the engine's API.
     followers: Vec<Follower>,
-    /// The one file is in the format of Docker's `local`.
+    /// The file is in the format of Docker's `local` log driver.
     is_local: bool,
     engine: [EnginePosition; 2],
     exited_at_ms: Option<i64>,
-    /// A block that the disk did not take. Nothing is read until it does.
+    /// A block that could not be written to the spool. Reading pauses until the write succeeds.
     unwritten: Option<Block>,
 }
 
 /// The engine's stream, for a container whose files cannot be read.
 #[derive(Default)]
 struct EngineReader {
-    /// With the exit that was known when it was opened.
+    /// The open stream, and the container's exit time as it was known when the stream was opened.
     open: Option<(Pieces, Option<i64>)>,
     seen: [EnginePosition; 2],
 }
 
-/// Runs until the container is gone and its files are read. `progress` gets each exit through which the output is in the spool.
+/// Collects until the container is removed and its files are read. `progress` receives the time of each exit once all earlier
+/// output is in the spool.
 pub(super) async fn run(
     monitor: Arc<Monitor>,
     mut container: watch::Receiver<Container>,
@@ -173,7 +174,7 @@ async fn collect(
     }
 }
 
-/// All quiet containers are looked at in the same moment, so together they wake the agent once.
+/// Waits until a file changes. Polls are aligned to the wall clock, so that all quiet containers share one wakeup.
 async fn until_written(followers: &[Follower]) {
     for _ in 0..QUIET_POLLS {
         sleep(
@@ -201,7 +202,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl EngineReader {
-    /// The new pieces of one poll interval. Also `exit`, if the output is complete up to it.
+    /// Returns the pieces that arrive within one poll interval. Also returns `exit` if all output up to that exit has been read.
     async fn read(
         &mut self,
         monitor: &Monitor,
@@ -212,7 +213,7 @@ impl EngineReader {
     ) -> (Vec<(Piece, EnginePosition)>, Option<i64>) {
         let (stream, opened_at_exit) = self.open.get_or_insert_with(|| {
             self.seen = Default::default();
-            // The two streams are timed apart, so a piece of one may follow a slightly newer piece of the other.
+            // Start a second early: stdout and stderr are timestamped separately, so their pieces can be slightly out of order.
             (
                 monitor.access.follow(
                     id,
@@ -331,7 +332,7 @@ impl Collector {
             self.assembler.idle(clock::wall_ms());
         }
         self.flush();
-        // In a block of its own, since unfinished lines can be large.
+        // The end marker gets its own block, because the unfinished lines that it flushes can be large.
         if let Some(exit) = exit.filter(|_| is_at_end && self.unwritten.is_none()) {
             self.assembler.end(exit);
             self.exited_at_ms = Some(exit);
@@ -344,7 +345,7 @@ impl Collector {
         })
     }
 
-    /// The bytes read, and whether that was all.
+    /// Returns the number of bytes read, and whether all files are at their end.
     fn read_files(&mut self) -> io::Result<(usize, bool)> {
         let (count, mut total, mut idle) = (self.followers.len(), 0, 0);
         let mut buffer = vec![0; [0, JSON_READ_BYTES, PLAIN_READ_BYTES][count]];
@@ -412,7 +413,7 @@ impl Collector {
         self.write();
     }
 
-    /// Whether nothing is left unwritten.
+    /// Tries to append the pending block to the spool. Returns whether nothing is left to write.
     fn write(&mut self) -> bool {
         self.unwritten
             .take_if(|block| self.spool.append(block).is_ok());

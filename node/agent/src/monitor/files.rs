@@ -8,16 +8,16 @@ use std::time::UNIX_EPOCH;
 
 use crate::runtime::process::logs::{count_lines, lines_before};
 
-/// More files than this are not looked for.
+/// The maximum number of rotated files to search.
 const FILES_MAX: u32 = 1000;
 const START_BYTES: usize = 256;
 
-/// A place in a file, under whichever name that has by now.
+/// A position in a log file. The file is identified by inode, so the position survives renames.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct Position {
     #[prost(uint64, tag = "1")]
     inode: u64,
-    /// Inodes are reused. 0 on a file system that does not record it.
+    /// The file's creation time, needed because inodes are reused. 0 if the file system does not record it.
     #[prost(uint64, tag = "2")]
     created_ns: u64,
     #[prost(uint64, tag = "3")]
@@ -31,7 +31,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// The start of another file.
+    /// The position at the start of the file that `metadata` describes.
     fn moved_to(&self, metadata: &Metadata) -> Self {
         let created = metadata
             .created()
@@ -54,7 +54,7 @@ impl Position {
 /// What a read found.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Read {
-    /// This many bytes, from a file that was last written at this time. The position is now after them.
+    /// `bytes` were read, and the position has advanced. `modified_ms` is the file's modification time.
     Data { bytes: usize, modified_ms: i64 },
     /// Rotation may have deleted output before it was read. Reading continues at the oldest that is left.
     Gap,
@@ -64,12 +64,13 @@ pub(super) enum Read {
     End,
 }
 
+/// Reads a rotating log file in order, like `tail -F`.
 pub(super) struct Follower {
     path: PathBuf,
     files: u32,
-    /// Stays open, so that it can be read to its end even if it is deleted.
+    /// The current file. It stays open, so that it can be read to its end even if it is deleted.
     file: Option<File>,
-    /// The default before the first file.
+    /// The read position; `Position::default()` until the first file is opened.
     pub(super) position: Position,
 }
 
@@ -121,7 +122,7 @@ impl Follower {
             .transpose()
     }
 
-    /// The current file and its age. Files only get older, so searching from the newest cannot miss it.
+    /// Finds the current file and its age (N in `NAME.N`). Files only get older, so searching from the newest cannot miss it.
     fn find(&self) -> io::Result<Option<(u32, File)>> {
         for age in 0..self.files {
             if let Some((file, _)) = self
@@ -141,7 +142,7 @@ impl Follower {
         usable: impl Fn(&[u8]) -> usize,
     ) -> io::Result<Read> {
         loop {
-            // Before reading: a file that was rotated by then gets no further writes.
+            // Find the age before reading: a file that is already rotated gets no further writes.
             let found = self.find()?;
             let age = found.as_ref().map(|(age, _)| *age);
             self.file = self.file.take().or(found.map(|(_, file)| file));
@@ -157,7 +158,7 @@ impl Follower {
                     self.position = self.position.moved_to(&metadata);
                     return Ok(Read::Gap);
                 }
-                // After reading: a file gets its count before its first line.
+                // Check the line count after reading: the writer sets the count before it writes the first line.
                 if self.position.offset == 0
                     && let Some(before) = lines_before(file)
                     && before > self.position.lines

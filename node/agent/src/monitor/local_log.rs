@@ -1,4 +1,4 @@
-//! Reads the files of Docker's log driver `local`. A record is its length in four bytes, a protobuf message, and the length again. Pure.
+//! Reads the files of Docker's log driver `local`. A record is its length in four bytes, a protobuf message, and the length again. Does no I/O.
 
 use prost::Message as _;
 
@@ -25,7 +25,7 @@ struct Part {
     is_last: bool,
 }
 
-/// Takes a record off `bytes`, or else one damaged byte as an empty record. `None` if the record is incomplete.
+/// Removes the next record from `bytes`. Skips a damaged byte by returning an empty record. `None` if the record is incomplete.
 fn next<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (head, rest) = bytes.split_first_chunk()?;
     let length = u32::from_be_bytes(*head) as usize;

@@ -6,7 +6,8 @@
 //! commands <--sessions (a connection each)
 //! ```
 //!
-//! The agent's loop says which containers exist. Nothing here can block it, or shares a connection with its heartbeats.
+//! A *spool* is the on-disk buffer of one container's output. The agent's loop tells the monitor which containers exist. The
+//! monitor never blocks that loop, and does not share a connection with the heartbeats.
 
 mod assembler;
 mod collector;
@@ -32,7 +33,7 @@ use self::spools::Spools;
 use crate::config::Config;
 use crate::connect::Connect;
 use crate::runtime::access::{Access, Container};
-use crate::runtime::{Seen, Sighting, Tag};
+use crate::runtime::{ListedContainer, ListedState, Tag};
 
 /// A container is removed after this long even if its output could not be read to the end.
 const COLLECT_WAIT: Duration = Duration::from_secs(60);
@@ -49,20 +50,21 @@ pub(crate) struct Contact {
 struct Tracked {
     /// Dropping it tells the collector that the container is gone.
     container: watch::Sender<Container>,
-    /// The exit up to which the output has been collected.
+    /// The time of the container exit up to which all output has been collected.
     collected: watch::Receiver<Option<i64>>,
     added_at: Instant,
-    /// What is known of the container is at least this new.
+    /// When the newest observation of the container began. Older observations are ignored.
     updated_at: Instant,
 }
 
+/// Owns the log collectors, the spools and the connection that ships logs and metrics.
 pub(crate) struct Monitor {
     access: Access,
     connect: Connect,
     spools: Spools,
     traffic_directory: PathBuf,
     pub(crate) contact: watch::Sender<Option<Contact>>,
-    /// By runtime id.
+    /// The containers that have a collector, by runtime id.
     tracked: Mutex<BTreeMap<String, Tracked>>,
     /// The runtime ids of the last listing. A container that waits to be restarted is not tracked, and still needs its spool.
     listed: Mutex<BTreeSet<String>>,
@@ -88,7 +90,7 @@ impl Monitor {
         })
     }
 
-    /// Runs until it is dropped, which ends the collectors too. The first listing must have been noted.
+    /// Runs until dropped, which also stops the collectors. Call [`Self::note_listing`] first.
     pub(crate) async fn run(self: Arc<Self>) -> Infallible {
         struct StopCollectors(Arc<Monitor>);
         impl Drop for StopCollectors {
@@ -103,7 +105,7 @@ impl Monitor {
         }
     }
 
-    /// Notes a container whose start began at `began` and has succeeded. A listing since then knows better whether it still runs.
+    /// Records a successful container start that began at `began`. A listing that began later takes precedence.
     pub(crate) fn note_start(self: &Arc<Self>, tag: Tag, runtime_id: String, began: Instant) {
         self.note(
             Container {
@@ -115,9 +117,9 @@ impl Monitor {
         );
     }
 
-    /// Notes all containers, as the runtime had them at `began` or later.
-    pub(crate) fn note_listing(self: &Arc<Self>, listing: &[Sighting], began: Instant) {
-        for Sighting {
+    /// Records a listing of all containers that began at `began`.
+    pub(crate) fn note_listing(self: &Arc<Self>, listing: &[ListedContainer], began: Instant) {
+        for ListedContainer {
             tag,
             runtime_id,
             state,
@@ -125,9 +127,9 @@ impl Monitor {
         } in listing
         {
             let exited_at_ms = match state {
-                Seen::Running => None,
-                Seen::Exited(exit) => Some(exit.at_ms),
-                Seen::Created => continue,
+                ListedState::Running => None,
+                ListedState::Exited(exit) => Some(exit.at_ms),
+                ListedState::Created => continue,
             };
             self.note(
                 Container {
@@ -194,7 +196,7 @@ impl Monitor {
         {
             tracing::warn!(
                 runtime_id,
-                "a container is removed before its output was read to the end"
+                "removing a container although its output has not been collected completely"
             );
         }
     }

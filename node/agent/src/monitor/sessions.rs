@@ -18,7 +18,7 @@ use super::Monitor;
 use crate::runtime::session_io::{Input, Output, SessionIo};
 
 const SESSIONS_MAX: usize = 256;
-/// Longer than a token is valid, so that none opens two sessions.
+/// How long session ids are remembered. This exceeds a token's lifetime, so that no token opens two sessions.
 const REMEMBERED: Duration = Duration::from_secs(300);
 const FRAMES_QUEUED: usize = 8;
 const CONNECT_WAIT: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ const CONNECT_WAIT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Sessions {
     running: JoinSet<()>,
-    /// Nodes repeat a request until the agent has attached.
+    /// Recently opened sessions by id, for deduplication: nodes repeat a request until the agent has attached.
     opened: BTreeMap<String, (Instant, CancellationToken)>,
 }
 

@@ -1,4 +1,4 @@
-//! The spools of all containers: their common disk limit, the order in which they are shipped, and their removal.
+//! The on-disk log buffers (spools) of all containers: their shared disk limit, the order in which they are shipped, and their removal.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,27 +18,27 @@ use tokio::time::sleep;
 use super::Monitor;
 
 const MAINTAIN_EVERY: Duration = Duration::from_millis(500);
-/// Without new output, only the spools of removed containers are left to delete.
+/// The maintenance interval while there is no new output. The only work then is to delete the spools of removed containers.
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
-/// A shipment is closed at this size. It has a share for each container, so that a flood does not delay the lines of others.
+/// The size limit of a shipment. Each container gets at most `SHARE_BYTES`, so that a flood does not delay other containers' lines.
 const SHIPMENT_BYTES: usize = 512 << 10;
 const SHARE_BYTES: usize = 128 << 10;
 
 struct Entry {
     spool: Arc<Mutex<Spool>>,
-    /// A collector holds a clone.
+    /// The spool's collector holds a clone, so the reference count shows whether the spool is in use.
     claim: Arc<()>,
 }
 
-/// Every method blocks.
+/// The spools of all containers. Every method may block.
 pub(super) struct Spools {
     directory: PathBuf,
     limit_bytes: u64,
-    /// By runtime id.
+    /// The spools by runtime id.
     entries: Mutex<BTreeMap<String, Entry>>,
     /// Notified when there is something to ship.
     pub(super) appended: Arc<Notify>,
-    /// The same, for the task that keeps the size limit.
+    /// Notified after an append, to wake the task that enforces the size limit.
     grown: Arc<Notify>,
 }
 
@@ -115,7 +115,7 @@ impl Spools {
         ))
     }
 
-    /// What is to be shipped next, beginning after the spool `after`.
+    /// Collects the next blocks to ship, round-robin, starting after the spool whose id is `after`.
     pub(super) fn batch(&self, after: &str) -> io::Result<Batch> {
         let (entries, mut batch, mut bytes) = (self.entries.lock(), Batch::default(), 0);
         let in_turn = entries
@@ -170,7 +170,7 @@ impl Spools {
         }
     }
 
-    /// Removes the spools that are done with, and drops the oldest lines of the largest while the limit is exceeded.
+    /// Removes the fully shipped spools of removed containers. While over the limit, drops the oldest lines of the largest spool.
     fn trim(&self, is_tracked: impl Fn(&str) -> bool) {
         let mut entries = self.entries.lock();
         let is_orphan =
@@ -198,7 +198,7 @@ impl Spools {
             {
                 continue;
             }
-            // Each is down to one segment, which only a removed container can do without.
+            // Every spool is down to one segment. Only a removed container's spool may lose its last segment.
             let Some((_, id, entry)) = by_size
                 .into_iter()
                 .find(|(_, id, entry)| is_orphan(id, entry))
@@ -211,7 +211,7 @@ impl Spools {
             let id = id.clone();
             tracing::warn!(
                 id,
-                "the output of a removed container is dropped without a notice: the log buffer is full"
+                "the log buffer is full, so the output of a removed container is dropped; consider raising log-buffer-mib"
             );
             entries.remove(&id).map(|entry| entry.spool.lock().remove());
         }

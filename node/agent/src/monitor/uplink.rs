@@ -17,13 +17,13 @@ use crate::clock;
 use crate::connect::Wire;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
-/// A full shipment takes this long at about 30 kbit/s.
+/// Timeout for a shipment. It allows for a full shipment at about 30 kbit/s.
 const SHIP_WAIT: Duration = Duration::from_secs(300);
 const REPORT_WAIT: Duration = Duration::from_secs(30);
 /// Lets the blocks of quiet containers gather into one call.
 const SHIP_PAUSE: Duration = Duration::from_millis(50);
 const RETRY: Backoff = Backoff::new(250, 5_000);
-/// Some seconds of failed shipments.
+/// Consecutive failed shipments before a warning is logged. They take a few seconds.
 const WARN_AFTER_FAILURES: u32 = 4;
 
 type Client = AgentMonitoringClient<Wire>;
@@ -110,7 +110,7 @@ async fn ship(monitor: &Arc<Monitor>, mut client: Client, token: &str) -> Infall
                 if backoff.failures == WARN_AFTER_FAILURES {
                     tracing::warn!(
                         why = status.message(),
-                        "nodes do not take logs; they are buffered here"
+                        "cannot send logs to the nodes; buffering them on this machine"
                     );
                 }
                 backoff.wait().await;
@@ -119,7 +119,7 @@ async fn ship(monitor: &Arc<Monitor>, mut client: Client, token: &str) -> Infall
     }
 }
 
-/// `last` is the spool that the previous batch ended with.
+/// Ships one batch, or waits for new output. `last` is the id of the spool that the previous batch ended with.
 async fn ship_batch(
     monitor: &Arc<Monitor>,
     client: &mut Client,
@@ -144,7 +144,7 @@ async fn ship_batch(
     )
     .await;
     match shipped.map_err(|_| Status::deadline_exceeded("the node did not answer"))? {
-        // Repeating it would hold up all later output.
+        // Retrying a rejected batch would block all later output.
         Err(status) if status.code() == Code::InvalidArgument => tracing::error!(
             why = status.message(),
             "a node refused log blocks; they are dropped"
@@ -159,7 +159,7 @@ async fn ship_batch(
     Ok(())
 }
 
-/// A report that fails is not repeated.
+/// Samples and reports resource usage periodically. A failed report is not retried.
 async fn report(
     monitor: &Monitor,
     mut client: Client,

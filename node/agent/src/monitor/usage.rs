@@ -1,4 +1,4 @@
-//! Turns the counters of containers into the rates of tasks. Pure.
+//! Turns the counters of containers into the rates of tasks. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ const UNITS_PER_CORE: f64 = 1024.0;
 /// The counters of each container, and when they were read.
 pub(super) type Readings = BTreeMap<Key, (Counters, Instant)>;
 
-/// The use between two readings. A container that the first one lacks is left out.
+/// Each task's usage between two readings. Containers that are missing from `before` are skipped.
 pub(super) fn between(before: &Readings, after: &Readings) -> Vec<TaskUsage> {
     let mut tasks = BTreeMap::new();
     for (key, (new, at)) in after {
         let Some((old, since)) = before.get(key).filter(|(_, since)| since < at) else {
             continue;
         };
-        // A restart sets counters back.
+        // A container restart resets its counters.
         let rate =
             |new: u64, old: u64| new.saturating_sub(old) as f64 / (*at - *since).as_secs_f64();
         let task = tasks.entry(key.task).or_insert_with(|| TaskUsage {

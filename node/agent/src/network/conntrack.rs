@@ -55,7 +55,7 @@ impl Conntrack {
         Ok(flows)
     }
 
-    /// The next packet of the flow is translated as a first one.
+    /// Deletes an entry, so that the flow's next packet goes through NAT as a new connection.
     pub(super) fn delete(&self, tuple: Tuple) -> io::Result<()> {
         match self.call(
             DELETE,
@@ -113,7 +113,7 @@ impl Conntrack {
     }
 }
 
-/// Rises with every change of nftables, which answers on the same kind of socket.
+/// The nftables generation, which increases with every rule change. It is read here because it uses the same kind of socket.
 pub(super) fn nftables_generation() -> Option<u32> {
     // From linux/netfilter/nf_tables.h.
     const GET_GENERATION: u16 = 0xa10;

@@ -1,4 +1,4 @@
-//! The agent's side of the data-plane process: the table on its way to it, keeping it running with the agent's binary, and its status.
+//! Manages the data-plane process: queues endpoint table updates for it, keeps it running on the agent's binary, and reads its status.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -22,14 +22,14 @@ use tracing::info;
 
 use crate::config::Config;
 
-/// The first argument with which the agent's own binary must run [`quorate_dataplane::run`] on the second, with as many threads as the third says.
+/// The subcommand for which the agent's binary must call [`quorate_dataplane::run`]. Its arguments are a directory and a thread count.
 pub const DATAPLANE_COMMAND: &str = "dataplane";
-/// In the data directory.
+/// The data plane's subdirectory of the data directory.
 pub(crate) const DIRECTORY: &str = "network";
 const OWN_BINARY: &str = "/proc/self/exe";
 const START_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);
-/// Without the setting, the proxy takes a thread for each core up to this many.
+/// Unless `proxy-threads` is set, the proxy uses one thread per core, up to this limit.
 const THREADS_DEFAULT_MAX: usize = 4;
 
 /// The command line of a process, if it is a data plane.
@@ -56,7 +56,7 @@ pub(crate) fn processes() -> Vec<(u32, PathBuf)> {
     found.collect()
 }
 
-/// A process whose command line cannot be read, as without file descriptors, may still be a data plane.
+/// Whether `pid` may be a data plane. Also true if its command line is unreadable, for example for lack of file descriptors.
 fn may_run(pid: u32) -> bool {
     command_line(pid).is_some()
         || File::open(format!("/proc/{pid}/cmdline"))
@@ -92,7 +92,7 @@ pub(super) struct Dataplane {
     /// Updates that are not written yet.
     inbox: Mutex<Vec<TableUpdate>>,
     pub(super) inbox_changed: Notify,
-    /// The `drain` entry of the table that was written last, and what went wrong with it. Absent while there is no table.
+    /// The `drain` entry of the last written table, and any error from installing that table. `None` while there is no table.
     outcome: Mutex<Option<(u64, Option<String>)>>,
 }
 
@@ -128,7 +128,7 @@ impl Dataplane {
         })
     }
 
-    /// Without `has_table`, the table that the instance had is dropped.
+    /// Records a registration. Unless `has_table` is set, the instance's previous table is dropped.
     pub(super) fn registered(&self, instance_id: &str, has_table: bool) {
         instance_id.clone_into(&mut self.local.lock().instance_id);
         if !has_table {
@@ -164,7 +164,7 @@ impl Dataplane {
         read_status(&self.directory, may_run)
     }
 
-    /// A proxy that does not run sends nothing, and will start from the table that is written.
+    /// The proxy's status. A stopped proxy counts as drained: it sends no traffic, and will start from the written table.
     pub(super) fn status(&self) -> Option<ProxyStatus> {
         let (drained_through, error) = self.outcome.lock().clone()?;
         let mut status = self.read_status().unwrap_or(ProxyStatus {
@@ -177,7 +177,7 @@ impl Dataplane {
         Some(status)
     }
 
-    /// Off the task network the process runs only while the instance serves load balancers.
+    /// Starts or stops the process on an instance without the task network, where it is needed only to serve load balancers.
     pub(super) async fn ensure_for_ingress(&self, table: &Table) -> io::Result<()> {
         if table.ingress().is_some() {
             return self.ensure(None).await;
@@ -199,7 +199,7 @@ impl Dataplane {
         })
     }
 
-    /// Starts a process unless the right one serves. It outlives the agent, and takes over from the one before it.
+    /// Starts the data plane unless it runs with this binary and these arguments. The new process replaces the old and outlives the agent.
     pub(super) async fn ensure(&self, gateway: Option<Ipv4Addr>) -> io::Result<()> {
         if self.is_current(gateway) {
             return Ok(());
@@ -230,7 +230,7 @@ impl Dataplane {
         if started.await.is_err() || !self.is_current(gateway) {
             let _ = child.start_kill();
             return Err(io::Error::other(format!(
-                "the data plane does not start: {}",
+                "the data plane failed to start: {}",
                 fs::read_to_string(log).unwrap_or_default().trim()
             )));
         }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use super::{namespace, netfilter};
 
-/// In the network namespace of the process. Idempotent.
+/// Installs the redirect to `server` in the network namespace of process `pid`. Idempotent.
 pub(crate) async fn redirect(pid: i64, server: Ipv4Addr) -> io::Result<()> {
     let script = format!("add table ip quorate
         flush table ip quorate

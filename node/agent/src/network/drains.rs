@@ -1,4 +1,6 @@
-//! Decides what becomes of the flows to a destination that has left its stable address, and which tasks must not stop yet. Pure.
+//! Connection draining for stable addresses, the virtual IP addresses of services and load balancers. When a destination is
+//! removed from such an address, this module decides which tracked flows to delete and which tasks must not stop yet. It does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -10,7 +12,7 @@ use tokio::time::Instant;
 
 /// How long open connections delay a task's stop, as for Service Connect.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// The same for a service's last task. Its successor may be waiting for its volume, and new connections are refused meanwhile.
+/// The drain limit for a service's last task. It is short because the successor may need its volume, and new connections fail meanwhile.
 const LAST_TASK_LIMIT: Duration = Duration::from_secs(5);
 /// How long a destination can still answer datagrams.
 const LAST_REPLIES: Duration = Duration::from_secs(2);
@@ -27,7 +29,7 @@ pub(super) enum FlowState {
 pub(super) struct Flow {
     pub(super) stable_address: Ipv4Addr,
     pub(super) destination: Ipv4Addr,
-    /// At those two addresses.
+    /// The port at the stable address, and the port at the destination.
     pub(super) ports: (u16, u16),
     pub(super) state: FlowState,
 }
@@ -42,14 +44,14 @@ pub(super) struct Drains {
     ended: BTreeSet<Ipv4Addr>,
     /// The stable addresses at the last review.
     known: BTreeSet<Ipv4Addr>,
-    /// The ids of the tasks that have to wait.
+    /// The ids of the tasks that still have flows, and so must not stop yet.
     pub(super) busy: BTreeSet<String>,
     /// The flows have to be reviewed.
     pub(super) is_due: bool,
 }
 
 impl Drains {
-    /// Follows the table. `is_changed` says that the translations have changed with it.
+    /// Applies changes of the endpoint table. `is_changed` says whether they also changed the address translations.
     pub(super) fn apply(&mut self, changes: &[Change], is_changed: bool) {
         self.is_due |= is_changed;
         for Change { old, new, .. } in changes {
@@ -63,7 +65,7 @@ impl Drains {
                     self.is_due |= self.since.keys().any(|(_, to)| *to == address);
                     self.ended.extend(self.is_due.then_some(address));
                 }
-                // A task that had left for its health gets its whole drain when it is stopped.
+                // A task that was removed earlier for being unhealthy still gets the full drain time when it stops.
                 Value::Endpoint(one) => {
                     self.is_due |= self
                         .since

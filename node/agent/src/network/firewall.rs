@@ -1,4 +1,4 @@
-//! The nftables table of one instance, as scripts for `nft -f`: source checks, NAT and security groups. Pure.
+//! The nftables table of one instance, as scripts for `nft -f`: source checks, NAT and security groups. Does no I/O.
 //!
 //! It holds the rules of the groups that local tasks have, and an address set for each group or subnet that those rules name. A task on another
 //! instance therefore costs at most one element in each of a few sets.
@@ -36,16 +36,16 @@ pub(super) struct Firewall {
     metadata_port: u16,
     /// The addresses in each group and VPC subnet.
     members: BTreeMap<String, BTreeSet<Ipv4Addr>>,
-    /// By group, then key.
+    /// Security group rules by group id, then by table key.
     rules: BTreeMap<String, BTreeMap<String, Rule>>,
     /// The tasks of this instance.
     pub(super) local: BTreeMap<Ipv4Addr, Interface>,
     /// All instances, this one included.
     pub(super) hosts: BTreeMap<String, Peer>,
-    /// What the kernel has of the groups: the sets, and the rules.
+    /// The security groups' sets and rules that are installed in the kernel.
     installed: (BTreeSet<String>, Vec<String>),
     stable: StableAddresses,
-    /// What the kernel has of those.
+    /// The translations of stable addresses that are installed in the kernel.
     pub(super) translations: Translations,
     pub(super) drains: Drains,
 }
@@ -66,7 +66,7 @@ impl Firewall {
         }
     }
 
-    /// Follows the table, and returns the script that makes the kernel follow. It is empty if nothing concerns this instance.
+    /// Applies changes of the endpoint table, and returns the `nft` script for them. The script is empty if this instance is unaffected.
     pub(super) fn apply(&mut self, changes: &[Change]) -> String {
         // For each element that is touched, whether it was there before.
         let mut touched: BTreeMap<(String, Ipv4Addr), bool> = BTreeMap::new();
@@ -169,7 +169,7 @@ impl Firewall {
             + translations::object_count(&self.translations)
     }
 
-    /// Returns whether the task is local.
+    /// Adds a task's address to its groups, or removes it. Returns whether the task is local.
     fn index_interface(
         &mut self,
         interface: &Interface,
@@ -258,7 +258,7 @@ impl Firewall {
             &self.source_nat_rules(&veth),
         );
         if !host.is_loopback() {
-            // Whoever gets a vxlan packet in can claim any source. A container's packet would arrive with its machine's address.
+            // The sender of a vxlan packet can spoof any inner source. A container's packet would arrive with its machine's address.
             let refused = [
                 "ip saddr != @hosts".to_owned(),
                 format!("ip daddr != {host}"),
@@ -308,7 +308,7 @@ impl Firewall {
         let to_tasks = format!("oifname {veth} ip daddr {subnet}");
         vec![
             "ct state established,related accept".to_owned(),
-            // A proxy has applied the security groups of whom it connects for.
+            // The proxy has already applied the security groups on behalf of its client.
             "ip saddr @proxies accept".to_owned(),
             format!("ip daddr {} accept", probe_address(subnet)),
             format!("{to_tasks} jump ingress"),
@@ -480,7 +480,7 @@ fn ports(rule: &Rule) -> String {
         .unwrap_or_default()
 }
 
-/// Nothing but letters, digits and `_` gets into a script.
+/// The name of the nftables set for `label`, sanitized to letters, digits and `_`.
 fn set_name(label: &str) -> String {
     format!(
         "members_{}",

@@ -1,4 +1,4 @@
-//! The scripts that changes of the endpoint table lead to.
+//! Tests the `nft` scripts that are generated for changes of the endpoint table.
 #![allow(clippy::unwrap_used)]
 
 use std::net::Ipv4Addr;

@@ -34,7 +34,7 @@ impl Links<'_> {
             .filter(move |peer| peer.host != own && !peer.host.is_loopback() && !own.is_loopback())
     }
 
-    /// Sets up forwarding, the gateway's address and the way to every other instance. Idempotent.
+    /// Sets up forwarding, the gateway's address and the routes to all other instances. Idempotent.
     pub(super) async fn sync_host(&self, hosts: &BTreeMap<String, Peer>) -> io::Result<()> {
         if fs::read_to_string(FORWARDING)?.trim() != "1" {
             fs::write(FORWARDING, "1")?;
@@ -52,7 +52,7 @@ impl Links<'_> {
                 link: None,
                 via: None,
             },
-            // It gives the machine's own connections the gateway as their source, which tasks on other machines can answer.
+            // This route makes the gateway the source of the machine's own connections, so that tasks on other machines can reply.
             Route {
                 destination: STABLE_RANGE,
                 link: Some(device.index),
@@ -106,7 +106,7 @@ impl Links<'_> {
             if let Some(outdated) = found {
                 self.netlink.delete_link(&outdated).await?;
             }
-            // Another agent on this machine may be quicker.
+            // Another agent on this machine may create the device first.
             self.netlink
                 .add_vxlan(host, vxlan_port)
                 .await
@@ -131,7 +131,7 @@ impl Links<'_> {
         }
     }
 
-    /// Addresses are added only if they are missing, because every change wakes the machine's network daemons.
+    /// Adds the gateway's address only if it is missing, because every change wakes the machine's network daemons.
     async fn set_gateway(&self, link: &Link) -> io::Result<()> {
         let address = gateway(self.own.subnet);
         if self
@@ -146,7 +146,7 @@ impl Links<'_> {
         }
     }
 
-    /// Gives a namespace its interface, unless it has it. The alias is set last, so a link without it is incomplete.
+    /// Creates the task's interface in `namespace`, unless it exists. The alias is set last, so a link without an alias is incomplete.
     pub(super) async fn attach(
         &self,
         task: &Interface,
@@ -215,7 +215,7 @@ impl Links<'_> {
         Ok(())
     }
 
-    /// Deletes the links that belong to no task, repairs the others, and returns the addresses that have none.
+    /// Deletes the links that belong to no task and repairs the rest. Returns the addresses of tasks without a link.
     pub(super) async fn sync_tasks(
         &self,
         tasks: &BTreeMap<Ipv4Addr, Interface>,
@@ -234,10 +234,10 @@ impl Links<'_> {
                 continue;
             }
             missing.remove(&address);
-            let is_whole = routes.contains(&(task_route(&link, address), true))
+            let is_intact = routes.contains(&(task_route(&link, address), true))
                 && addresses.contains(&(link.index, gateway(self.own.subnet)));
-            // The task may end at this very moment.
-            if !is_whole
+            // Ignore the error if the link is gone, because the task may have just ended.
+            if !is_intact
                 && let Err(error) = connect(
                     self.netlink,
                     &link,
@@ -261,12 +261,12 @@ pub(super) struct Veth<'a> {
     /// The address of the machine's end.
     pub(super) gateway: Ipv4Addr,
     pub(super) address: Ipv4Addr,
-    /// What the namespace routes over it.
+    /// The address range that the namespace routes over the link.
     pub(super) destination: Ipv4Net,
     pub(super) mtu: u32,
 }
 
-/// Returns the machine's end.
+/// Creates and configures a veth pair. Returns its end on the machine.
 pub(super) async fn add_veth(
     netlink: &Netlink,
     namespace: &File,
@@ -296,7 +296,7 @@ pub(super) async fn add_veth(
     inside.add_route(route, veth.address).await.map(|()| outer)
 }
 
-/// The machine's side of a task's link.
+/// Configures the machine's end of a task's link.
 async fn connect(
     netlink: &Netlink,
     link: &Link,
@@ -316,7 +316,7 @@ fn netlink_in(namespace: &File) -> io::Result<Netlink> {
     })
 }
 
-/// Removes a subnet's links and gateway. With `is_last`, also what agents on a machine share.
+/// Removes a subnet's links and gateway. With `is_last`, also removes the vxlan device and the routes that all agents share.
 pub(super) async fn remove(netlink: &Netlink, subnet: Ipv4Net, is_last: bool) -> io::Result<()> {
     for (_, link) in veths(netlink, subnet).await? {
         netlink.delete_link(&link).await?;

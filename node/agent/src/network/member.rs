@@ -1,16 +1,16 @@
-//! What a session needs of the task network and the proxy. The simulation has its own implementation.
+//! The interface between the agent's session and its task network or proxy. The simulation has its own implementation.
 
 use quorate_proto::agent::{NetworkCheck, NetworkOffer, ProxyStatus, TableUpdate};
 
-/// An instance's end of the endpoint table. No method may block.
+/// Receives the endpoint table for an instance, and reports the network's status. No method may block.
 pub trait NetworkMember: Send + Sync {
-    /// What the instance registers with; `None` if it stays off the task network.
+    /// The network details to send in the registration; `None` if the instance does not join the task network.
     fn offer(&self) -> Option<NetworkOffer>;
 
     /// A node has accepted the registration, and will send the table if `has_table`.
     fn registered(&self, _instance_id: &str, _has_table: bool) {}
 
-    /// A whole update of the table.
+    /// Applies a complete, reassembled update of the endpoint table.
     fn receive(&self, update: TableUpdate);
 
     /// The result of a recent round of `quorate network check`.
@@ -18,7 +18,7 @@ pub trait NetworkMember: Send + Sync {
         None
     }
 
-    /// For the next heartbeat.
+    /// The proxy status to send with the next heartbeat.
     fn proxy_status(&self) -> Option<ProxyStatus> {
         None
     }

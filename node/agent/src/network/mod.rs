@@ -1,6 +1,8 @@
-//! The task network on one machine. It makes the kernel and the data plane follow the endpoint table, and gives tasks their interfaces.
+//! The task network on one machine. Nodes send the *endpoint table*, which lists the cluster's hosts, tasks, security rules and
+//! load balancers. This module applies that table to the kernel and the data plane, and creates the tasks' interfaces.
 //!
-//! Nothing here is needed for traffic to flow: the kernel forwards and filters, and the data plane resolves, while no agent runs.
+//! Traffic does not depend on the agent. While the agent is down, the kernel still forwards and filters, and the data plane still
+//! serves DNS.
 
 mod conntrack;
 pub(crate) mod dataplane;
@@ -52,7 +54,7 @@ const VXLAN_OVERHEAD: u32 = 50;
 const REPAIR_EVERY: Duration = Duration::from_secs(5);
 /// How often the connections to a draining task of a stable address are counted.
 const REVIEW_EVERY: Duration = Duration::from_millis(500);
-/// Every so many repairs replace the firewall's table, which also restores elements that were deleted from its sets.
+/// One in this many repairs replaces the whole nftables table, which also restores deleted set elements.
 const THOROUGH_EVERY: u32 = 60;
 /// How long a start waits for the network. The table usually arrives before the assignment.
 const READY_LIMIT: Duration = Duration::from_secs(30);
@@ -60,7 +62,7 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) struct TaskNetwork {
     config: Config,
     offer: NetworkOffer,
-    /// Of tasks; `None` until an interface has this machine's address.
+    /// The MTU of task interfaces; `None` until an interface has this machine's address.
     mtu: parking_lot::Mutex<Option<u32>>,
     metadata_port: u16,
     netlink: Netlink,
@@ -69,7 +71,7 @@ pub(crate) struct TaskNetwork {
     /// Sent after every change of `installed`.
     status: watch::Sender<Status>,
     checks: Checks,
-    /// The table's `drain` entry as the kernel has followed it, and the tasks that still have connections through a stable address.
+    /// The last `drain` entry applied to the kernel, and the tasks that still have connections through a stable address.
     drained: parking_lot::Mutex<(u64, BTreeSet<String>)>,
     /// Tasks that the last repair found without a link.
     detached: watch::Sender<Vec<TaskId>>,
@@ -85,7 +87,7 @@ struct Installed {
 struct Status {
     /// A node has promised a table that is not installed yet.
     is_expected: bool,
-    /// Set while the data plane serves there.
+    /// The DNS server's address, while the data plane serves it.
     resolver: Option<Ipv4Addr>,
     /// Why the last attempt to install failed.
     error: Option<String>,
@@ -154,7 +156,7 @@ impl TaskNetwork {
             drop(installed);
             self.status.send_modify(|status| {
                 if let Some(error) = error.as_ref().filter(|_| error != status.error) {
-                    warn!(error, "the task network is not complete; retrying");
+                    warn!(error, "cannot finish setting up the task network; retrying");
                 }
                 let resolver =
                     resolver.filter(|address| error.is_none() || dataplane::is_running(*address));
@@ -175,7 +177,7 @@ impl TaskNetwork {
         }
     }
 
-    /// Returns whether it has to run again soon.
+    /// Updates which tasks are still draining. Returns whether another review is needed soon.
     async fn review_drains(&self, installed: &mut Installed) -> bool {
         let (busy, is_due) = match &mut installed.subnet {
             None => Default::default(),
@@ -198,7 +200,7 @@ impl TaskNetwork {
         is_due
     }
 
-    /// `repair` is set if everything is to be compared, and says whether thoroughly.
+    /// Applies table updates to the machine. `repair` is `Some(is_thorough)` to also check and restore everything that is installed.
     async fn install(
         &self,
         installed: &mut Installed,
@@ -266,7 +268,7 @@ impl TaskNetwork {
         }
         written.map_err(|error| {
             io::Error::other(format!(
-                "write the endpoint table to {}: {error}",
+                "cannot write the endpoint table to {}: {error}",
                 self.dataplane.directory.display()
             ))
         })
@@ -341,7 +343,7 @@ impl TaskNetwork {
         self.status.borrow().resolver.is_some()
     }
 
-    /// What keeps failing when the agent probes this machine.
+    /// A warning if the agent's probes of this machine keep failing.
     pub(crate) fn warning(&self) -> Option<String> {
         self.checks.warning()
     }

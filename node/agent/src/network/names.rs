@@ -1,4 +1,5 @@
-//! Names of what the task network puts on a machine. Each follows from an address, so a later agent recognizes it without any record.
+//! Names of the task network's devices and tables. Each is derived from an address, so a restarted agent recognizes it without
+//! stored state.
 
 use std::net::Ipv4Addr;
 
@@ -42,12 +43,12 @@ fn parse_address(hex: &str) -> Option<Ipv4Addr> {
     u32::from_str_radix(hex, 16).ok().map(Ipv4Addr::from_bits)
 }
 
-/// The API shows the same one.
+/// The MAC address of a task's interface. It matches the MAC address that the API shows.
 pub(super) fn task_mac(address: Ipv4Addr) -> Vec<u8> {
     [&[0x02, 0x51], &address.octets()[..]].concat()
 }
 
-/// That of the vxlan device on the machine with this address.
+/// The MAC address of the vxlan device on the machine at `host`.
 pub(super) fn vxlan_mac(host: Ipv4Addr) -> Vec<u8> {
     [&[0x02, 0x56], &host.octets()[..]].concat()
 }

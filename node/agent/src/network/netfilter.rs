@@ -45,19 +45,20 @@ pub(super) async fn run(program: &str, arguments: &[&str], input: &str) -> io::R
         io::Error::other(format!("{program} did not finish in {COMMAND_LIMIT:?}"))
     })??;
     if !output.status.success() {
-        let said: String = String::from_utf8_lossy(&output.stderr)
+        let stderr: String = String::from_utf8_lossy(&output.stderr)
             .lines()
             .next()
             .unwrap_or_default()
             .chars()
             .take(ERROR_MAX_CHARS)
             .collect();
-        return Err(io::Error::other(format!("{program}: {said}")));
+        return Err(io::Error::other(format!("{program}: {stderr}")));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Lists rules. The last output is used again while the kernel's generation of nftables is the same, because these programs would be most of an idle agent's work.
+/// Runs a command that lists rules. Its output is cached until the nftables generation changes, because these commands would
+/// otherwise be most of an idle agent's work.
 async fn list(program: &str, arguments: &[&str]) -> io::Result<String> {
     static LISTED: Mutex<BTreeMap<String, (u32, String)>> = Mutex::new(BTreeMap::new());
     // The legacy iptables has no generation.
@@ -161,7 +162,7 @@ pub(super) async fn set_docker_exceptions(are_wanted: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a subnet's table is installed, and by an agent that lets probes pass.
+/// Whether the subnet's table is installed and has the rule that accepts probes.
 pub(super) async fn admits_probes(subnet: Ipv4Net) -> bool {
     let chain = run(
         "nft",

@@ -55,7 +55,7 @@ pub(super) struct Route {
     pub(super) via: Option<Ipv4Addr>,
 }
 
-/// Which of the kernel's tables an entry of an IP and a MAC address is in.
+/// The kernel tables that map between IP addresses and MAC addresses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Neighbours {
     /// ARP: the MAC address of an IP address.
@@ -68,14 +68,14 @@ fn failed(doing: &'static str) -> impl Fn(rtnetlink::Error) -> io::Error {
     move |error| match error {
         rtnetlink::Error::NetlinkError(message) => io::Error::new(
             message.to_io().kind(),
-            format!("{doing}: {}", message.to_io()),
+            format!("cannot {doing}: {}", message.to_io()),
         ),
-        other => io::Error::other(format!("{doing}: {other}")),
+        other => io::Error::other(format!("cannot {doing}: {other}")),
     }
 }
 
 impl Netlink {
-    /// In the calling thread's namespace.
+    /// Opens a netlink socket in the calling thread's network namespace.
     pub(super) fn connect() -> io::Result<Self> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
         Ok(Self {
@@ -132,7 +132,7 @@ impl Netlink {
             .map_err(failed("create the vxlan device"))
     }
 
-    /// The second end is created inside `namespace`.
+    /// Creates a veth pair whose `inner` end is in `namespace`.
     pub(super) async fn add_veth(
         &self,
         outer: &str,
@@ -143,7 +143,7 @@ impl Netlink {
             .address(mac)
             .setns_by_fd(namespace.as_raw_fd())
             .build();
-        // With a MAC address of its own, udev leaves the link as it is.
+        // An explicit MAC address keeps udev from changing the link.
         let link = LinkVeth::new(outer, inner)
             .address(vec![0x02, 0x51, 0, 0, 0, 0])
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)));
@@ -173,7 +173,7 @@ impl Netlink {
             .map_err(failed("name a link"))
     }
 
-    /// The kernel may have removed it a moment ago, with its namespace.
+    /// Deletes a link. Succeeds if the kernel has already removed the link together with its namespace.
     pub(super) async fn delete_link(&self, link: &Link) -> io::Result<()> {
         match self.handle.link().del(link.index).execute().await {
             Err(error) if self.link(&link.name).await?.is_some() => {
@@ -244,7 +244,7 @@ impl Netlink {
             .collect())
     }
 
-    /// `source` is the address from which this namespace's own packets take the route.
+    /// Adds or replaces a route. `source` is the preferred source address for local packets.
     pub(super) async fn add_route(&self, route: Route, source: Ipv4Addr) -> io::Result<()> {
         let message = route_message(route);
         let message = if route.link.is_some() {

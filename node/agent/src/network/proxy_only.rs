@@ -1,4 +1,4 @@
-//! An instance off the task network. It gets the endpoint table, and runs the data plane, only while it serves load balancers.
+//! Runs the data plane on an instance that has not joined the task network. Such an instance needs it only to serve load balancers.
 
 use std::convert::Infallible;
 use std::io;

@@ -26,7 +26,7 @@ pub(super) struct Subnet {
     /// The kernel has the rules that `firewall` describes.
     pub(super) is_filtering: bool,
     mtu: u32,
-    /// An abstract socket, which the kernel frees with the process and keeps apart by network namespace.
+    /// Reserves the subnet. Abstract sockets are local to a network namespace, and the kernel frees them when the process exits.
     _claim: UnixDatagram,
 }
 
@@ -38,7 +38,7 @@ pub(super) fn claimed() -> Vec<Ipv4Net> {
 }
 
 impl Subnet {
-    /// Installs nothing yet.
+    /// Reserves the subnet for this agent, without installing anything.
     pub(super) fn claim(
         own: OwnNetwork,
         table: &Table,
@@ -67,7 +67,7 @@ impl Subnet {
         }
     }
 
-    /// Does what these changes require, and no more.
+    /// Applies changes of the endpoint table to the kernel incrementally.
     pub(super) async fn follow(&mut self, netlink: &Netlink, changes: &[Change]) -> io::Result<()> {
         let script = self.firewall.apply(changes);
         if !self.is_filtering || !script.is_empty() && netfilter::apply(&script).await.is_err() {
@@ -83,7 +83,7 @@ impl Subnet {
         Ok(())
     }
 
-    /// Moves the flows of stable addresses off the destinations that have left, and finds the tasks that still have some.
+    /// Deletes stale flows to destinations that were removed from stable addresses, and finds the tasks that still have flows.
     pub(super) async fn review_flows(&mut self) -> io::Result<()> {
         let Firewall {
             drains,
@@ -93,8 +93,11 @@ impl Subnet {
         if !drains.is_due {
             return Ok(());
         }
-        let failed =
-            |error| io::Error::other(format!("read the connections to stable addresses: {error}"));
+        let failed = |error| {
+            io::Error::other(format!(
+                "cannot list the connections to stable addresses: {error}"
+            ))
+        };
         let flows = spawn_blocking(|| Conntrack::open()?.flows())
             .await?
             .map_err(failed)?;
@@ -142,7 +145,7 @@ impl Subnet {
         Ok(missing)
     }
 
-    /// Subnets with neither an agent nor a data plane are left over from a data directory that was deleted.
+    /// Removes subnets that have neither an agent nor a data plane. They are left over from a deleted data directory.
     async fn remove_abandoned(&self, netlink: &Netlink) -> io::Result<()> {
         for subnet in netfilter::tables().await? {
             if !claimed().contains(&subnet) && !dataplane::is_running(gateway(subnet)) {

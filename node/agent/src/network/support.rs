@@ -12,13 +12,14 @@ use super::netlink::Netlink;
 use super::{VXLAN_OVERHEAD, netfilter, subnet};
 use crate::config::{Config, TaskNetworkChoice};
 
-/// A registration stays small even on a machine with a full routing table.
+/// Limits the reported routes, so that a registration stays small even with a full routing table.
 const ROUTES_MAX: usize = 4096;
 /// Shorter prefixes are default routes, or the halves of one.
 const ROUTE_PREFIX_MIN: u8 = 8;
 pub(super) const ETHERNET_MTU: u32 = 1500;
 
-/// The offer, or why there can be none. Each registration fills in its `host`. `bridge` is this machine's address on Docker's default bridge.
+/// Builds the network offer for the registration, which later fills in `host`. Fails with the reason if the machine cannot join.
+/// `bridge` is this machine's address on Docker's default bridge.
 pub(super) async fn examine(
     netlink: &Netlink,
     config: &Config,
@@ -91,7 +92,8 @@ pub(super) async fn task_mtu(
     }))
 }
 
-/// What the task network must not hide: the machine's routes, and the nodes and name servers, which it may reach by its default route.
+/// The address ranges that the task network must not overlap: the machine's routes, the nodes and the name servers.
+/// Nodes and name servers are added because the machine may reach them by its default route.
 pub(super) async fn used_ranges(netlink: &Netlink, config: &Config) -> io::Result<Vec<Ipv4Net>> {
     let routes = netlink
         .routes()
@@ -103,7 +105,7 @@ pub(super) async fn used_ranges(netlink: &Netlink, config: &Config) -> io::Resul
         .iter()
         .flat_map(|node| crate::dial::last_resolved(node))
         .map(|node| node.ip());
-    // With systemd-resolved the first names only its stub.
+    // With systemd-resolved, the first file lists only the local stub resolver.
     let files = [
         config.resolv_conf.as_path(),
         "/run/systemd/resolve/resolv.conf".as_ref(),

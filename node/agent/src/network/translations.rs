@@ -1,4 +1,5 @@
-//! The part of the nftables table that translates stable addresses: a chain for each, found through a map. Pure.
+//! Generates the NAT rules for stable addresses, the virtual IP addresses of services and load balancers. Each address has its
+//! own nftables chain, which a verdict map selects. `@T` in a line stands for the table's name. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -25,16 +26,16 @@ pub(super) fn fixed(subnet: Ipv4Net) -> Vec<String> {
         "add set @T destinations { type ipv4_addr; }".to_owned(),
         "add set @T starting { type ipv4_addr; }".to_owned(),
         "add set @T hairpins { type ipv4_addr . ipv4_addr; }".to_owned(),
-        // Not for other machines, whose packets could otherwise pass for this instance's.
+        // Translate only local traffic. Packets from other machines could otherwise pass as coming from this instance.
         format!("add rule @T dns {from_tasks} ip daddr vmap @stable"),
         "add rule @T dns iifname \"docker0\" ip daddr vmap @stable".to_owned(),
         "add rule @T host_dns ip daddr vmap @stable".to_owned(),
-        // A task would drop a packet from its own address.
+        // Hairpin NAT: a task that reaches itself would drop a packet from its own address.
         format!(
             "add rule @T source_nat {translated} ip saddr . ip daddr @hairpins snat to {proxy}"
         ),
         "add chain @T translated { type filter hook prerouting priority -90; }".to_owned(),
-        // The kernel forgets a refused connection. Without the reset the client repeats its SYN, which goes to the next task.
+        // Drop the reset from a task that is still starting. The kernel forgets the connection, and the retransmitted SYN goes to the next task.
         format!(
             "add rule @T translated tcp flags & rst == rst ip saddr @starting ct direction reply ct status & assured == 0 {translated} drop"
         ),
@@ -59,7 +60,7 @@ pub(super) fn fixed(subnet: Ipv4Net) -> Vec<String> {
     ]
 }
 
-/// The chains and rules that they take in the kernel.
+/// The number of chains and rules that these translations occupy in the kernel.
 pub(super) fn object_count(all: &Translations) -> usize {
     all.values().map(|one| 1 + rules(one).len()).sum()
 }
@@ -129,7 +130,7 @@ fn rules(translation: &Translation) -> Vec<String> {
     match &translation.ports {
         _ if all.is_empty() => Vec::new(),
         None if ready.is_empty() || ready == all => vec![dnat],
-        // Nothing repeats a datagram that came too early.
+        // UDP goes only to ready tasks, because a datagram that arrives too early is not retransmitted.
         None => vec![format!("meta l4proto udp {}", in_turns(&ready)), dnat],
         Some(ports) => ports
             .iter()

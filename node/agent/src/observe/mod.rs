@@ -1,8 +1,9 @@
-//! What is here: the agent's picture of its containers, fed by what a runtime lists and by how started work ends, and what the
-//! picture amounts to as ECS's statuses. Everything here only goes forward: an exit, a cause and a status are set once.
+//! The actual state of this instance's tasks, built from runtime listings and the results of container starts. The state is
+//! monotonic: a final exit, a stop cause and a status are never taken back.
 //!
-//! An event costs what it changes, however many tasks are here: whatever changes a task touches it, and only touched tasks are settled,
-//! planned for and reported. Time alone changes only those that are to end or have ended: these, and tasks that are still starting, are touched with every tick.
+//! Work is proportional to what changed, not to the number of tasks. Every change marks its task as *touched*, and only touched
+//! tasks are updated (`settle`), planned and reported. Tasks that have deadlines (starting, stopping or stopped) are touched on
+//! every tick.
 
 pub(crate) mod order;
 mod restart;
@@ -17,40 +18,40 @@ use tokio::time::Instant;
 
 use crate::assigned::Assigned;
 use crate::runtime::{
-    ContainerSpec, Exit, Health, HealthStatus, Key, Port, Seen, Sighting, StartError, Started, Tag,
-    TaskId,
+    ContainerSpec, Exit, Health, HealthStatus, Key, ListedContainer, ListedState, Port, StartError,
+    Started, Tag, TaskId,
 };
 
 /// Every task that has, or is about to have, containers here.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
-    /// Containers of any other instance are of an identity this agent gave up.
+    /// The current instance id. Containers with any other id belong to a former identity of this agent.
     pub(crate) instance_id: String,
     /// The sticky volumes on which the control plane has yet to decide.
     pub(crate) undecided: crate::inspection::UndecidedVolumes,
-    /// A leader has just sent its full set, so the next settling holds no exit back.
+    /// A leader has just sent its full set, so the next `settle` releases all held exits (see `restart`).
     pub(crate) has_fresh_leader: bool,
     /// The instance was removed from its cluster, so the tasks of services and the writers of sticky volumes stop.
     pub(crate) is_removed: bool,
     tasks: BTreeMap<TaskId, ObservedTask>,
-    /// Tasks that may be other than when they were settled last.
+    /// Tasks that may have changed since the last `settle`.
     touched: BTreeSet<TaskId>,
 }
 
-/// One task as it is here.
+/// The observed state of one task.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedTask {
-    /// Boxed: a map has room for eleven from the first on, and most tasks have one.
+    /// The values are boxed because a `BTreeMap` allocates room for eleven at once, and most tasks have one container.
     pub(crate) containers: BTreeMap<String, Box<ObservedContainer>>,
-    /// Why it must not run, the first of all causes.
+    /// Why the task must stop. Only the first cause is kept.
     pub(crate) cause: Option<Cause>,
     /// All of its containers have been started.
     pub(crate) ran: bool,
-    /// It was seen to run after the time that its assignment names.
+    /// The task was confirmed to be running after its assignment's `confirm_after` time.
     pub(crate) is_steady: bool,
-    /// It is STOPPED.
+    /// The task's status is STOPPED.
     pub(crate) ended: bool,
-    /// The control plane has committed that it is STOPPED, or counts on nothing of it any more.
+    /// The control plane has committed the STOPPED status, or has dropped the task.
     acknowledged: bool,
     /// The containers that a reboot has ended, and that have not run since.
     rebooted: BTreeSet<String>,
@@ -63,48 +64,49 @@ pub(crate) struct ObservedTask {
 /// Why a task must not run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// The control plane wants it stopped; it knows its own reason.
+    /// The control plane requested the stop, and records the reason itself.
     Requested,
-    /// No assignment names it any more.
+    /// The task is no longer assigned to this instance.
     GivenUp,
     EssentialExited,
     FailedToStart(String),
     Rebooted,
 }
 
-/// One container as it is here.
+/// The observed state of one container.
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedContainer {
     pub(crate) tag: Tag,
-    /// Absent while it is being made, and where there is nothing to remove.
+    /// `None` while the container is being created, or if the runtime has nothing to remove.
     pub(crate) runtime_id: Option<String>,
     pub(crate) phase: Phase,
-    /// The task was stopped while this one was being made, and the work was told so.
+    /// The container's start was cancelled because its task is stopping.
     pub(crate) cancelled: bool,
     pub(crate) signalled_at: Option<Instant>,
     pub(crate) killed_at: Option<Instant>,
     pub(crate) is_being_removed: bool,
-    /// How well it was when it was last seen to run; absent where nothing is checked.
+    /// The last health seen while the container ran; `None` without a health check.
     pub(crate) health: Option<Health>,
-    /// It runs, though it is over for us: the engine came to a start that an agent of before had asked for. Nobody is told; it is stopped.
-    pub(crate) runs_on: bool,
-    /// Set while its exit is held back: when it is restarted, unless a leader answers first.
+    /// The container is recorded as exited but is running, because the engine completed an earlier agent's start request late.
+    /// The agent stops the container without reporting it.
+    pub(crate) runs_after_exit: bool,
+    /// Set while the exit is held back. The container restarts at this time, unless a leader responds first.
     restart_at: Option<Instant>,
     /// A leader has answered, so its exit is not held back again.
     is_exit_final: bool,
     image_digest: String,
-    /// A listing begun before this knows less than we do.
+    /// When this record was last known to change. Listings that began earlier are stale for this container.
     changed_at: Instant,
 }
 
-/// How far a container is.
+/// A container's lifecycle phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Its image is being pulled, or it is being made.
+    /// The image is being pulled, or the container is being created.
     Starting,
     Created,
     Running,
-    /// It ended, and is started again unless the task is stopping: by its restart policy, or because no leader answers.
+    /// The container exited and will restart unless its task is stopping, because of its restart policy or because no leader responds.
     AwaitingRestart(Exit),
     Exited(Exit),
 }
@@ -120,7 +122,7 @@ impl ObservedContainer {
             killed_at: None,
             is_being_removed: false,
             health: None,
-            runs_on: false,
+            runs_after_exit: false,
             restart_at: None,
             is_exit_final: false,
             image_digest: String::new(),
@@ -136,25 +138,25 @@ impl ObservedContainer {
         }
     }
 
-    /// True while it has what it was given of this machine. An ended one has nothing.
+    /// Whether the container still holds its ports, GPUs and volumes.
     fn is_holding(&self) -> bool {
-        self.exit().is_none() || self.runs_on
+        self.exit().is_none() || self.runs_after_exit
     }
 
-    /// All that a listing may change and others go by, but for its id.
-    fn signs(&self) -> (Discriminant<Phase>, bool, bool, HealthStatus) {
+    /// The fields that a listing can change and that affect decisions, except the runtime id. Used to detect changes.
+    fn change_key(&self) -> (Discriminant<Phase>, bool, bool, HealthStatus) {
         let phase = discriminant(&self.phase);
         let health = self.health_status();
-        (phase, self.is_being_removed, self.runs_on, health)
+        (phase, self.is_being_removed, self.runs_after_exit, health)
     }
 
-    /// It is no longer here. True if that is news.
-    fn vanish(&mut self, wall_ms: i64) -> bool {
+    /// Records that the runtime no longer lists the container. Returns whether that is a change.
+    fn mark_lost(&mut self, wall_ms: i64) -> bool {
         if self.runtime_id.is_none() && !self.is_holding() {
             return false;
         }
         self.runtime_id = None;
-        self.runs_on = false;
+        self.runs_after_exit = false;
         if self.exit().is_none() {
             self.phase = Phase::Exited(lost(wall_ms));
         }
@@ -178,18 +180,18 @@ impl ObservedContainer {
 }
 
 impl ObservedTask {
-    /// Its containers, by name.
+    /// Iterates over the task's containers in name order.
     fn each(&self) -> impl Iterator<Item = &ObservedContainer> {
         self.containers.values().map(Box::as_ref)
     }
 
-    /// True for a task of an identity that the agent of `instance_id` gave up.
+    /// Whether the task belongs to a former identity of this agent, whose current id is `instance_id`.
     fn is_former(&self, instance_id: &str) -> bool {
         self.each()
             .any(|container| container.tag.instance_id != instance_id)
     }
 
-    /// Whether it must not run on as an orphan when its instance is removed. Other tasks run to their end, as in ECS.
+    /// Whether the task must stop when its instance is removed. Other tasks run to completion, as in ECS.
     pub(crate) fn stops_on_removal(&self) -> bool {
         self.each()
             .any(|it| !it.tag.service.is_empty() || !it.tag.sticky_volumes.is_empty())
@@ -209,7 +211,7 @@ impl ObservedTask {
         (self.pull_started_ms, self.pull_stopped_ms)
     }
 
-    /// The newest assignment any of its containers came from.
+    /// The highest fencing index among the task's containers.
     pub(crate) fn fencing(&self) -> u64 {
         self.each()
             .map(|container| container.tag.fencing)
@@ -217,7 +219,7 @@ impl ObservedTask {
             .unwrap_or(0)
     }
 
-    /// When the last of what is left of it ended, by the runtime's own clock; absent if nothing is left that ever ran.
+    /// The latest exit time of the task's remaining containers, by the runtime's clock; `None` if none of them ever ran.
     pub(crate) fn finished_ms(&self) -> Option<i64> {
         let left = self
             .each()
@@ -228,7 +230,7 @@ impl ObservedTask {
             .max()
     }
 
-    /// Whether all is started that can be. What is not essential and could not be started holds nobody up.
+    /// Whether all containers have started. A nonessential container that failed to start is ignored.
     fn has_come_up(&self) -> bool {
         let is_up = |container: &ObservedContainer| {
             container.has_been_started() || !container.tag.essential && container.exit().is_some()
@@ -248,7 +250,7 @@ impl ObservedTask {
 }
 
 impl Observed {
-    /// The picture of an agent that has not looked yet.
+    /// The empty state before the first listing.
     pub(crate) fn new(instance_id: String) -> Self {
         Self {
             instance_id,
@@ -266,7 +268,7 @@ impl Observed {
         self.tasks.get(id)
     }
 
-    /// Those of the tasks `ids` that are here.
+    /// Iterates over the observed tasks whose ids are in `ids`.
     pub(crate) fn among<'a>(
         &'a self,
         ids: &'a BTreeSet<TaskId>,
@@ -275,20 +277,20 @@ impl Observed {
             .filter_map(move |id| self.tasks.get_key_value(id))
     }
 
-    /// These tasks have to be gone through once more.
+    /// Marks `tasks` for processing in the next turn.
     pub(crate) fn touch(&mut self, tasks: BTreeSet<TaskId>) {
         self.touched.extend(tasks);
     }
 
-    /// Every task may be other than when it was settled last: time has passed, or the agent is another instance now.
+    /// Marks all tasks for processing, for example in the periodic review or after the instance id has changed.
     pub(crate) fn touch_all(&mut self, assigned: &Assigned) {
         let assigned = assigned.tasks().map(|(id, _)| id);
         self.touched
             .extend(self.tasks.keys().chain(assigned).cloned());
     }
 
-    /// The same of those that are to end, or have ended: they have deadlines, and so have those that wait to start.
-    pub(crate) fn touch_ending(&mut self) {
+    /// Marks the tasks that have deadlines: those that are stopping, stopped, or waiting to start or restart.
+    pub(crate) fn touch_tasks_with_deadlines(&mut self) {
         let ending = self
             .tasks
             .iter()
@@ -296,26 +298,26 @@ impl Observed {
         self.touched.extend(ending.map(|(id, _)| *id));
     }
 
-    /// True for a task that is over here and for the control plane: what is left of it is there only to be read.
+    /// Whether the task has ended and needs no more reports. Its containers remain only so that their logs can be read.
     pub(crate) fn is_settled(&self, id: &TaskId, task: &ObservedTask, assigned: &Assigned) -> bool {
         let is_known_to_have_ended =
             task.acknowledged && assigned.is_complete() && assigned.task(id).is_none();
         task.ended && (is_known_to_have_ended || task.is_former(&self.instance_id))
     }
 
-    /// Takes what the runtime listed in a call begun at `began`: unknown containers are adopted, missing ones are lost.
-    /// Says whose health is another than before.
-    pub(crate) fn absorb(
+    /// Applies a runtime listing that began at `began`. Unknown containers are adopted, and missing containers are marked as
+    /// lost. Returns the containers whose health changed.
+    pub(crate) fn apply_listing(
         &mut self,
-        listing: Vec<Sighting>,
+        listing: Vec<ListedContainer>,
         began: Instant,
         wall_ms: i64,
     ) -> Vec<Key> {
         let mut listed = BTreeSet::new();
         let mut changed = Vec::new();
-        for sighting in listing {
-            let key = sighting.tag.key.clone();
-            if self.absorb_one(sighting, began) {
+        for entry in listing {
+            let key = entry.tag.key.clone();
+            if self.apply_entry(entry, began) {
                 changed.push(key.clone());
             }
             listed.insert(key);
@@ -327,7 +329,7 @@ impl Observed {
                 if is_known_better || listed.contains(&container.tag.key) {
                     continue;
                 }
-                if container.vanish(wall_ms) {
+                if container.mark_lost(wall_ms) {
                     self.touched.insert(*id);
                 }
             }
@@ -335,32 +337,33 @@ impl Observed {
         changed
     }
 
-    /// True if its health is another than before.
-    fn absorb_one(&mut self, sighting: Sighting, began: Instant) -> bool {
-        let gpus = sighting.tag.gpus.clone();
-        let task = self.tasks.entry(sighting.tag.key.task).or_default();
+    /// Applies one entry of a listing. Returns whether the container's health changed.
+    fn apply_entry(&mut self, entry: ListedContainer, began: Instant) -> bool {
+        let gpus = entry.tag.gpus.clone();
+        let task = self.tasks.entry(entry.tag.key.task).or_default();
         let container = task
             .containers
-            .entry(sighting.tag.key.container.clone())
+            .entry(entry.tag.key.container.clone())
             .or_insert_with(|| {
                 let before = began
                     .checked_sub(std::time::Duration::from_nanos(1))
                     .unwrap_or(began);
-                ObservedContainer::new(sighting.tag, Phase::Created, before)
+                ObservedContainer::new(entry.tag, Phase::Created, before)
             });
         if container.phase == Phase::Starting || container.changed_at >= began {
             return false;
         }
-        let is_same = container.runtime_id.as_ref() == Some(&sighting.runtime_id);
-        let (signs, health) = (container.signs(), container.health_status());
-        // An agent of before may have had it made with others than this one chose meanwhile.
+        let is_same = container.runtime_id.as_ref() == Some(&entry.runtime_id);
+        let (change_key, health) = (container.change_key(), container.health_status());
+        // An earlier agent may have created the container with other GPUs than this agent has chosen since.
         container.tag.gpus = gpus;
-        container.runtime_id = Some(sighting.runtime_id);
+        container.runtime_id = Some(entry.runtime_id);
         container.is_being_removed = false;
-        container.runs_on = container.exit().is_some() && sighting.state == Seen::Running;
-        match (&container.phase, sighting.state) {
-            (Phase::Created, Seen::Running) => container.phase = Phase::Running,
-            (Phase::Created | Phase::Running, Seen::Exited(exit)) => {
+        container.runs_after_exit =
+            container.exit().is_some() && entry.state == ListedState::Running;
+        match (&container.phase, entry.state) {
+            (Phase::Created, ListedState::Running) => container.phase = Phase::Running,
+            (Phase::Created | Phase::Running, ListedState::Exited(exit)) => {
                 let restarts = container
                     .tag
                     .restart_policy
@@ -373,23 +376,23 @@ impl Observed {
                 };
             }
             // An agent that died had asked for the restart.
-            (Phase::AwaitingRestart(_), Seen::Running) => container.phase = Phase::Running,
+            (Phase::AwaitingRestart(_), ListedState::Running) => container.phase = Phase::Running,
             (Phase::Exited(_) | Phase::Starting | Phase::AwaitingRestart(_), _)
-            | (_, Seen::Created | Seen::Running) => {}
+            | (_, ListedState::Created | ListedState::Running) => {}
         }
-        // Of what has ended, the last that was seen says how well it was.
+        // An exited container keeps the last health that was seen.
         if container.phase == Phase::Running {
-            container.health = sighting.health;
+            container.health = entry.health;
             container.restart_at = None;
             task.rebooted.remove(&container.tag.key.container);
         }
-        if !is_same || signs != container.signs() {
+        if !is_same || change_key != container.change_key() {
             self.touched.insert(container.tag.key.task);
         }
         health != container.health_status()
     }
 
-    /// A container is being started.
+    /// Records that a container start has begun.
     pub(crate) fn starting(&mut self, spec: &ContainerSpec, now: Instant) {
         self.touched.insert(spec.tag.key.task);
         let task = self.tasks.entry(spec.tag.key.task).or_default();
@@ -398,7 +401,7 @@ impl Observed {
             .insert(spec.tag.key.container.clone(), fresh);
     }
 
-    /// The start of a container ended.
+    /// Records the result of a container start.
     pub(crate) fn start_ended(
         &mut self,
         key: &Key,
@@ -440,14 +443,14 @@ impl Observed {
         task.containers.get(&key.container).map(Box::as_ref)
     }
 
-    /// The container with `key`, to be changed.
+    /// Returns the container with `key` for modification, and marks its task as touched.
     pub(crate) fn container_mut(&mut self, key: &Key) -> Option<&mut ObservedContainer> {
         let task = self.tasks.get_mut(&key.task)?;
         self.touched.insert(key.task);
         task.containers.get_mut(&key.container).map(Box::as_mut)
     }
 
-    /// A container and what it left are gone.
+    /// Records that the runtime has removed a container.
     pub(crate) fn removed(&mut self, key: &Key) {
         if let Some(container) = self.container_mut(key) {
             container.runtime_id = None;
@@ -471,13 +474,13 @@ impl Observed {
         }
     }
 
-    /// Nothing is left of the task. If it is assigned nevertheless, it begins anew.
+    /// Drops a task whose containers are all removed. If the task is still assigned, it is treated as new.
     pub(crate) fn forget(&mut self, id: TaskId) {
         self.tasks.remove(&id);
         self.touched.insert(id);
     }
 
-    /// What every task of this instance amounts to, in the words of the wire; of settled ones there is nothing more to say.
+    /// The status reports of all tasks, except tasks that need no more reports or belong to a former identity.
     pub(crate) fn summary(&self, assigned: &Assigned) -> BTreeMap<TaskId, wire::TaskObserved> {
         self.summarise(self.tasks(), assigned)
     }
@@ -496,14 +499,15 @@ impl Observed {
         tasks: impl Iterator<Item = (&'a TaskId, &'a ObservedTask)>,
         assigned: &Assigned,
     ) -> BTreeMap<TaskId, wire::TaskObserved> {
-        let told = tasks.filter(|(id, task)| {
+        let reported = tasks.filter(|(id, task)| {
             !task.is_former(&self.instance_id) && !self.is_settled(id, task, assigned)
         });
-        told.map(|(id, task)| (*id, summary::summarise(id, assigned.task(id), task)))
+        reported
+            .map(|(id, task)| (*id, summary::summarise(id, assigned.task(id), task)))
             .collect()
     }
 
-    /// Containers that hold what they were given of this machine.
+    /// The containers that still hold ports, GPUs or volumes.
     pub(crate) fn holders(&self) -> impl Iterator<Item = &ObservedContainer> {
         self.tasks
             .values()
@@ -511,7 +515,7 @@ impl Observed {
             .filter(|container| container.is_holding())
     }
 
-    /// Host ports that containers of the task hold, though others may find them taken.
+    /// The host ports that the task's containers hold.
     pub(crate) fn ports(&self, id: &TaskId) -> Vec<Port> {
         let containers = self.tasks.get(id).map(|task| task.containers.values());
         containers

@@ -17,7 +17,7 @@ const UNHEALTHY_TIMEOUT_S: u64 = 180;
 pub(crate) enum Readiness {
     Ready,
     Waiting,
-    /// One of them can no longer be met, for this reason.
+    /// A dependency can no longer be met, for the given reason.
     Never(String),
 }
 
@@ -75,7 +75,7 @@ fn of_dependency(
         (Condition::Healthy, Some(_)) => {
             Readiness::Never("exited before it was healthy".to_owned())
         }
-        // The time counts from its start, or from when this agent first saw it.
+        // The timeout counts from the dependency's start, or from when this agent first saw it.
         (_, None) if timeout_s > 0 && now >= other.changed_at + Duration::from_secs(timeout_s) => {
             Readiness::Never(format!(
                 "did not meet its condition within its startTimeout of {timeout_s} s"
@@ -85,7 +85,7 @@ fn of_dependency(
     }
 }
 
-/// A container is stopped after all that depend on it have ended.
+/// Whether `container` may be stopped, which requires that all containers that depend on it have ended.
 pub(crate) fn may_stop(seen: &ObservedTask, container: &ObservedContainer) -> bool {
     let name = &container.tag.key.container;
     !seen
@@ -95,7 +95,7 @@ pub(crate) fn may_stop(seen: &ObservedTask, container: &ObservedContainer) -> bo
 
 impl Observed {
     /// Whether a task that is being stopped still uses a sticky volume of `spec`. That happens when an instance returns after its tasks were given up.
-    /// An undecided volume is busy too.
+    /// A volume also counts as busy while a restored control plane has not determined its newest copy.
     pub(crate) fn is_volume_busy(&self, task: &TaskId, spec: &ContainerSpec) -> bool {
         let volumes = &spec.tag.sticky_volumes;
         if self.undecided.has_any(volumes) {

@@ -1,4 +1,4 @@
-//! Keeps the tasks of services running while the agent reaches no leader. Pure.
+//! Keeps the tasks of services running while the agent reaches no leader. Does no I/O.
 //!
 //! When an essential container of such a task exits, the agent holds the exit back and checks whether a leader is there. If a leader answers, the exit
 //! is released, the task stops, and the scheduler replaces the task. Otherwise the container is restarted. The cluster then never hears of the exit.
@@ -15,12 +15,13 @@ use crate::runtime::{ContainerSpec, Exit, HealthStatus, TaskId};
 
 /// The pauses before successive restarts, in seconds. A leader gets at least the time of an election to answer.
 const BACKOFF_S: [u64; 6] = [5, 5, 5, 10, 20, 30];
-/// A container that has run for this long begins with the first pause again.
+/// The backoff is reset for a container that has run for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 /// A restart of Docker ends all containers within this time. A sidecar that has ended together with an essential container is restarted with it.
 const SAME_CAUSE_MS: i64 = 15_000;
 
+/// Holds back the exits of a service task's crashed containers, and schedules their restarts.
 pub(super) fn hold_exits(task: &AssignedTask, seen: &mut ObservedTask, now: Instant) {
     if task.encoded.is_none() || task.stop || seen.cause.is_some() {
         return;
@@ -64,7 +65,7 @@ pub(super) fn hold_exits(task: &AssignedTask, seen: &mut ObservedTask, now: Inst
     }
 }
 
-/// Whether another container waits for the end of this one.
+/// Whether another container waits for the container `name` to exit.
 fn is_awaited(task: &AssignedTask, name: &str) -> bool {
     let mut dependencies = task
         .containers
@@ -118,7 +119,7 @@ impl ObservedTask {
 }
 
 impl Observed {
-    /// A leader has answered since the task's exits were held back.
+    /// Makes the task's held exits final, because a leader has responded.
     pub(crate) fn release_exits(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.get_mut(&id) {
             task.release_exits();
@@ -126,7 +127,7 @@ impl Observed {
         }
     }
 
-    /// Takes a stored task after the first listing. Its containers that ran in another boot than `boot`, and do not run now, were ended by a reboot.
+    /// Loads a stored task after the first listing. Containers that ran in an earlier boot and do not run now are marked as ended by a reboot.
     pub(crate) fn recall(&mut self, id: TaskId, stored: &StoredTask, boot: &str) {
         let task = self.tasks.entry(id).or_default();
         let has_ended = |name: &&String| {
@@ -140,7 +141,7 @@ impl Observed {
         self.touched.insert(id);
     }
 
-    /// What the next agent on this machine has to know of the task.
+    /// The record to persist for the task, so that it can be restarted or reported after a reboot.
     pub(crate) fn to_store(
         &self,
         id: &TaskId,

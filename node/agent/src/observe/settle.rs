@@ -1,5 +1,6 @@
-//! The conclusions that last: what was lost, why a task must stop, that it ran, that it ended. They are drawn of touched tasks only:
-//! one look draws all that follows from what is known, so that a second one at a task that nobody touched would find nothing.
+//! Derives each task's lasting state from its containers: which containers are lost, why the task must stop, and whether it has
+//! run or ended. One pass derives everything that follows, so tasks that have not changed since (are not *touched*) can be
+//! skipped.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::assigned::{Assigned, AssignedTask};
 use crate::runtime::{StartError, TaskId};
 
 impl Observed {
-    /// Draws the conclusions that last about all tasks that were touched, and says which these are: of others there is nothing new.
+    /// Updates the derived state of all touched tasks, and returns their ids.
     pub(crate) fn settle(
         &mut self,
         assigned: &mut Assigned,
@@ -47,8 +48,8 @@ impl Observed {
             let is_given_up = seen.is_former(&self.instance_id)
                 || self.is_removed && seen.stops_on_removal()
                 || !is_kept && assigned.is_given_up(id, seen.fencing());
-            draw_conclusions(task, seen, is_given_up, wall_ms);
-            // Neither assigned nor given up: a word about other tasks can change that, so it is looked at again.
+            derive_task_state(task, seen, is_given_up, wall_ms);
+            // The task is neither assigned nor given up. A message about other tasks can change that, so check it again next turn.
             if task.is_none() && !is_given_up {
                 self.touched.insert(*id);
             }
@@ -57,7 +58,7 @@ impl Observed {
     }
 }
 
-fn draw_conclusions(
+fn derive_task_state(
     task: Option<&AssignedTask>,
     seen: &mut ObservedTask,
     is_given_up: bool,
@@ -65,21 +66,21 @@ fn draw_conclusions(
 ) {
     // Until its assignment arrives, it is unknown whether an ordered task has containers that are yet to start.
     let may_have_more = !is_given_up && seen.each().any(|one| one.tag.is_ordered);
-    let is_whole = task.map_or(!may_have_more, |task| {
+    let has_all_containers = task.map_or(!may_have_more, |task| {
         task.containers
             .keys()
             .all(|name| seen.containers.contains_key(name))
     });
     if seen.cause.is_none() {
-        seen.cause = cause(task, seen, is_given_up, is_whole);
+        seen.cause = cause(task, seen, is_given_up, has_all_containers);
     }
     if seen.cause.is_some() {
-        bury_created(seen, wall_ms);
+        cancel_pending_starts(seen, wall_ms);
         seen.ended |= seen.has_only_exits();
     }
-    // After the burial, which may have taken away what it waited for.
-    seen.ran |= is_whole && seen.has_come_up();
-    // It ended by itself, perhaps in an earlier life of the agent, and the control plane counts on nothing of it.
+    // This comes last, because the step above may have ended a container that the task was waiting for.
+    seen.ran |= has_all_containers && seen.has_come_up();
+    // The task ended by itself, perhaps before the agent restarted, and the control plane has dropped it. No report is needed.
     let ended_by_itself = seen.ended && seen.cause != Some(Cause::GivenUp);
     seen.acknowledged |= is_given_up && ended_by_itself;
 }
@@ -104,7 +105,7 @@ fn fail_blocked(task: &AssignedTask, seen: &mut ObservedTask, now: Instant, wall
             Readiness::Ready | Readiness::Waiting => None,
         })
     };
-    // An essential container that has ended is the task's cause, not what it did to its dependents.
+    // If an essential container has exited, that exit must be the stop cause, not the failure of its dependents.
     while let Some((name, spec, why)) = next(seen).filter(|_| seen.essential_exit().is_none()) {
         let exit = never_started(
             &StartError::CannotStart(format!("dependency not met: {why}")),
@@ -117,8 +118,8 @@ fn fail_blocked(task: &AssignedTask, seen: &mut ObservedTask, now: Instant, wall
     }
 }
 
-/// The task is stopping: a container that was created is never started, and one that ended is not restarted.
-fn bury_created(seen: &mut ObservedTask, wall_ms: i64) {
+/// Marks the containers of a stopping task that wait for a start or a restart as exited.
+fn cancel_pending_starts(seen: &mut ObservedTask, wall_ms: i64) {
     for container in seen.containers.values_mut() {
         match &container.phase {
             Phase::Created => {
@@ -134,7 +135,7 @@ fn cause(
     task: Option<&AssignedTask>,
     seen: &ObservedTask,
     is_given_up: bool,
-    is_whole: bool,
+    has_all_containers: bool,
 ) -> Option<Cause> {
     if task.is_some_and(|task| task.stop) {
         return Some(Cause::Requested);
@@ -149,8 +150,8 @@ fn cause(
         Some(_) if seen.was_ended_by_reboot() => Some(Cause::Rebooted),
         Some(exit) if exit.never_started => Some(Cause::FailedToStart(exit.reason.clone())),
         Some(_) => Some(Cause::EssentialExited),
-        // Without an essential container a task ends with its last one.
-        None => (is_whole && !seen.containers.is_empty() && seen.has_only_exits())
+        // A task without an essential container ends when its last container exits.
+        None => (has_all_containers && !seen.containers.is_empty() && seen.has_only_exits())
             .then_some(Cause::EssentialExited),
     }
 }
@@ -159,17 +160,17 @@ fn cause(
 mod tests {
     use super::*;
     use crate::gpus::tests::asking;
-    use crate::runtime::{Seen, Sighting};
+    use crate::runtime::{ListedContainer, ListedState};
 
-    /// What a runtime lists where these tasks run.
-    fn running(digits: &[&str]) -> Vec<Sighting> {
-        let sighting = |digit: &&str| Sighting {
+    /// A runtime listing in which these tasks are running.
+    fn running(digits: &[&str]) -> Vec<ListedContainer> {
+        let entry = |digit: &&str| ListedContainer {
             tag: asking(digit, 0).tag,
             runtime_id: (*digit).to_owned(),
-            state: Seen::Running,
+            state: ListedState::Running,
             health: None,
         };
-        digits.iter().map(sighting).collect()
+        digits.iter().map(entry).collect()
     }
 
     #[test]
@@ -179,7 +180,7 @@ mod tests {
         assigned.replace(1, Vec::new());
         let now = Instant::now();
         let mut look = |listing| {
-            observed.absorb(listing, now, 0);
+            observed.apply_listing(listing, now, 0);
             observed.settle(&mut assigned, now, 0).len()
         };
         assert_eq!(look(running(&["1", "2"])), 2);

@@ -1,4 +1,4 @@
-//! What the picture of a task amounts to in the words of the wire: ECS's statuses, and what is known of each container.
+//! Converts a task's observed state into the status message that is reported to the control plane.
 
 use quorate_proto::agent as wire;
 
@@ -6,7 +6,7 @@ use super::{Cause, ObservedContainer, ObservedTask, Phase};
 use crate::assigned::AssignedTask;
 use crate::runtime::{Port, TaskId};
 
-/// What one task amounts to.
+/// Builds the status message for one task and its containers.
 pub(super) fn summarise(
     id: &TaskId,
     assigned: Option<&AssignedTask>,
@@ -90,7 +90,7 @@ fn summarise_container(container: &ObservedContainer) -> wire::ContainerObserved
     }
 }
 
-/// Nothing is said of what does not run: the control plane keeps what it heard last.
+/// The health to report. It is empty unless the container runs, and the control plane then keeps the last value.
 fn health(container: &ObservedContainer) -> String {
     let health = container
         .health

@@ -1,5 +1,5 @@
-//! Which ended tasks are to be removed now. They stay a while, because whoever asks why a task ended reads its containers' logs,
-//! and are then removed by the time at which the runtime says they ended: an agent that was gone meanwhile counts no other.
+//! Decides which ended tasks to remove. Their containers are kept for a while, so that users can read the logs. The retention
+//! counts from the exit time that the runtime reports, so an agent restart does not change it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,34 +8,34 @@ use crate::assigned::Assigned;
 use crate::observe::{Observed, ObservedTask};
 use crate::runtime::TaskId;
 
-/// A task that ends as soon as it is started, and is started anew each time, must not fill the disk within one cleanup wait. So
-/// many logs tell why; and to list so many is still quick.
-const KEPT_MOST: usize = 500;
+/// The maximum number of ended tasks to keep, so that a crash loop cannot fill the disk within one cleanup wait. This many logs
+/// are enough for debugging, and are still quick to list.
+const KEPT_MAX: usize = 500;
 
-/// How long ended tasks stay, and what the time is.
+/// The retention of ended tasks, with the current time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keep {
-    /// From the end of a task on.
+pub(crate) struct Retention {
+    /// How long a task is kept after it has ended.
     pub(crate) wait: Duration,
-    /// Unix milliseconds.
+    /// The current time in Unix milliseconds.
     pub(crate) wall_ms: i64,
 }
 
-impl Keep {
+impl Retention {
     fn has_passed_since(self, finished_ms: i64) -> bool {
         let wait_ms = i64::try_from(self.wait.as_millis()).unwrap_or(i64::MAX);
-        // An engine's clock may be ahead of ours; at once is at once.
+        // A zero wait removes at once, even if the engine's clock is ahead of ours.
         self.wait.is_zero() || finished_ms.saturating_add(wait_ms) <= self.wall_ms
     }
 }
 
-/// Those of the tasks `touched` that have been kept long enough, that hold nothing worth keeping, or that are the oldest of too many. Where these are not
-/// all tasks, some that are too many can be missing here, and none is here that would not be due among all.
+/// The `touched` tasks to remove: those past their retention, those with nothing to keep, and the oldest beyond the limit. The
+/// limit counts only touched tasks, so a removal can be late but never early.
 pub(super) fn due<'a>(
     assigned: &Assigned,
     observed: &'a Observed,
     touched: &'a BTreeSet<TaskId>,
-    keep: Keep,
+    keep: Retention,
 ) -> Vec<(&'a TaskId, &'a ObservedTask)> {
     let mut due = Vec::new();
     let mut kept = BTreeMap::new();
@@ -48,7 +48,7 @@ pub(super) fn due<'a>(
             Some(_) | None => due.push((id, task)),
         }
     }
-    let too_many = kept.len().saturating_sub(KEPT_MOST);
+    let too_many = kept.len().saturating_sub(KEPT_MAX);
     let oldest = kept.into_iter().take(too_many);
     due.extend(oldest.map(|((_, id), task)| (id, task)));
     due
@@ -63,7 +63,7 @@ mod tests {
     use super::super::{Action, plan};
     use super::*;
     use crate::assigned;
-    use crate::runtime::{Exit, Seen, Sighting};
+    use crate::runtime::{Exit, ListedContainer, ListedState};
 
     const WAIT: Duration = Duration::from_secs(60);
 
@@ -72,7 +72,7 @@ mod tests {
     }
 
     /// A container of instance `mi-1` that ended at `at_ms`.
-    fn ended(number: usize, at_ms: i64) -> Sighting {
+    fn ended(number: usize, at_ms: i64) -> ListedContainer {
         let container = wire::Container {
             name: "main".to_owned(),
             essential: true,
@@ -98,33 +98,33 @@ mod tests {
             at_ms,
             last_output: String::new(),
         };
-        Sighting {
+        ListedContainer {
             tag: task.containers["main"].tag.clone(),
             runtime_id: number.to_string(),
-            state: Seen::Exited(exit),
+            state: ListedState::Exited(exit),
             health: None,
         }
     }
 
-    /// What an agent of `instance` makes of these containers after its start, once it has been told that it has no tasks.
-    fn after_a_start(instance: &str, found: Vec<Sighting>) -> (Assigned, Observed) {
+    /// The state of a new agent for `instance` that has listed these containers and received an empty full set.
+    fn after_a_start(instance: &str, found: Vec<ListedContainer>) -> (Assigned, Observed) {
         let mut observed = Observed::new(instance.to_owned());
         let mut assigned = Assigned::default();
         let now = Instant::now();
-        observed.absorb(found, now, 0);
+        observed.apply_listing(found, now, 0);
         observed.settle(&mut assigned, now, 0);
         assigned.replace(9, Vec::new());
         observed.settle(&mut assigned, now, 0);
         (assigned, observed)
     }
 
-    /// What is to be done about all tasks.
-    fn due_now(assigned: &Assigned, observed: &Observed, keep: Keep) -> Vec<Action> {
+    /// Plans the actions for all tasks.
+    fn due_now(assigned: &Assigned, observed: &Observed, keep: Retention) -> Vec<Action> {
         let all: BTreeSet<TaskId> = observed.tasks().map(|(id, _)| *id).collect();
         plan(assigned, observed, &all, Instant::now(), keep)
     }
 
-    fn removed(assigned: &Assigned, observed: &Observed, keep: Keep) -> BTreeSet<TaskId> {
+    fn removed(assigned: &Assigned, observed: &Observed, keep: Retention) -> BTreeSet<TaskId> {
         let actions = due_now(assigned, observed, keep);
         let removed = actions.into_iter().map(|action| match action {
             Action::Remove(key) => key.task,
@@ -137,7 +137,7 @@ mod tests {
     fn a_task_is_kept_from_its_own_end_on_though_the_agent_was_started_since() {
         for instance in ["mi-1", "mi-2"] {
             let (assigned, observed) = after_a_start(instance, vec![ended(1, 1000)]);
-            let at = |wait, wall_ms| removed(&assigned, &observed, Keep { wait, wall_ms });
+            let at = |wait, wall_ms| removed(&assigned, &observed, Retention { wait, wall_ms });
             assert_eq!(at(WAIT, 60_999), BTreeSet::new());
             assert_eq!(at(WAIT, 61_000), BTreeSet::from([id(1)]));
             assert_eq!(at(Duration::ZERO, 0), BTreeSet::from([id(1)]), "at once");
@@ -167,7 +167,7 @@ mod tests {
         let echo = assigned::parse(assignment, "mi-1").unwrap();
         assigned.change(9, vec![echo], Vec::new());
         observed.settle(&mut assigned, Instant::now(), 0);
-        let keep = Keep {
+        let keep = Retention {
             wait: Duration::ZERO,
             wall_ms: 0,
         };
@@ -175,27 +175,28 @@ mod tests {
         assert_eq!(observed.summary(&assigned)[&id(1)].status, "STOPPED");
     }
 
-    /// An engine was slow, the agent that had asked it for a start died, and the next one took the container for one that never runs.
+    /// A slow engine starts a container after the requesting agent has died, and the next agent has recorded it as never started.
     #[test]
     fn a_container_that_runs_though_it_is_over_is_stopped_before_it_is_removed() {
-        let seen_as = |state| Sighting {
+        let seen_as = |state| ListedContainer {
             state,
             ..ended(1, 0)
         };
         let key = ended(1, 0).tag.key;
-        let keep = Keep {
+        let keep = Retention {
             wait: WAIT,
             wall_ms: 0,
         };
-        let (mut assigned, mut observed) = after_a_start("mi-1", vec![seen_as(Seen::Created)]);
+        let (mut assigned, mut observed) =
+            after_a_start("mi-1", vec![seen_as(ListedState::Created)]);
         observed.acknowledge(id(1));
         let remove = vec![Action::Remove(key.clone())];
         assert_eq!(due_now(&assigned, &observed, keep), remove);
-        observed.absorb(vec![seen_as(Seen::Running)], Instant::now(), 0);
+        observed.apply_listing(vec![seen_as(ListedState::Running)], Instant::now(), 0);
         observed.settle(&mut assigned, Instant::now(), 0);
         let stop = vec![Action::Stop(key)];
         assert_eq!(due_now(&assigned, &observed, keep), stop);
-        observed.absorb(vec![ended(1, 0)], Instant::now(), 0);
+        observed.apply_listing(vec![ended(1, 0)], Instant::now(), 0);
         observed.settle(&mut assigned, Instant::now(), 0);
         assert_eq!(due_now(&assigned, &observed, keep), remove);
     }
@@ -203,15 +204,15 @@ mod tests {
     #[test]
     fn of_too_many_the_oldest_go_first() {
         let newest_first = |number: usize| ended(number, 1000 - i64::try_from(number).unwrap());
-        let found = (0..KEPT_MOST + 2).map(newest_first).collect();
+        let found = (0..KEPT_MAX + 2).map(newest_first).collect();
         let (assigned, mut observed) = after_a_start("mi-1", found);
-        let keep = Keep {
+        let keep = Retention {
             wait: WAIT,
             wall_ms: 2000,
         };
-        let oldest = [id(KEPT_MOST), id(KEPT_MOST + 1)];
+        let oldest = [id(KEPT_MAX), id(KEPT_MAX + 1)];
         assert_eq!(removed(&assigned, &observed, keep), oldest.into());
-        for id in [KEPT_MOST, KEPT_MOST + 1].map(id) {
+        for id in [KEPT_MAX, KEPT_MAX + 1].map(id) {
             observed.forget(id);
         }
         assert_eq!(removed(&assigned, &observed, keep), BTreeSet::new());

@@ -1,5 +1,5 @@
-//! What an agent should do now: a pure function of what it is assigned and what it sees. It can be asked at any time, and says
-//! the same again until what it asked for has been begun, so that nothing has to be remembered between two calls.
+//! The planner: a pure function from the assigned and the observed state to the next actions. It keeps no state between calls. It
+//! returns an action again and again until the observed state shows that the action has begun.
 
 mod cleanup;
 #[cfg(test)]
@@ -12,43 +12,43 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-pub(crate) use cleanup::Keep;
+pub(crate) use cleanup::Retention;
 
 use crate::assigned::{Assigned, AssignedTask};
 use crate::observe::order::{Readiness, may_stop, readiness};
 use crate::observe::{Observed, ObservedContainer, ObservedTask, Phase};
 use crate::runtime::{ContainerSpec, Key, TaskId};
 
-/// A kill that had no effect (an engine that hung) is tried again after this.
+/// A kill that had no effect, as with a hung engine, is retried after this time.
 const KILL_AGAIN: Duration = Duration::from_secs(5);
 
-/// One thing to do.
+/// An action for the agent's loop to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Pull if needed, make and start.
+    /// Pull the image if needed, then create and start the container.
     Start(Box<ContainerSpec>),
     /// Start an ended container again.
     Restart(Box<ContainerSpec>),
-    /// Give up a start that has not come to a container yet.
+    /// Cancel a start that has not created its container yet.
     Cancel(Key),
-    /// Ask it to stop.
+    /// Send the container its stop signal.
     Stop(Key),
-    /// It had its time.
+    /// Kill the container, because its stop timeout has passed.
     Kill(Key),
-    /// Remove it and what it left.
+    /// Remove the container and its files.
     Remove(Key),
-    /// Nothing is left of the task: drop it from the picture.
+    /// Drop the task from the observed state, because all its containers are removed.
     Forget(TaskId),
 }
 
-/// Decides about the tasks `touched`, which `observed` was settled for with the same `assigned`. If it were asked about all tasks, it would say the
-/// same of these, and of the others only what time has brought: kills and removals that are due.
+/// Plans the actions for the `touched` (changed) tasks. Call `Observed::settle` with the same `assigned` first. Planning for all
+/// tasks would add only the kills and removals that have become due with time.
 pub(crate) fn plan(
     assigned: &Assigned,
     observed: &Observed,
     touched: &BTreeSet<TaskId>,
     now: Instant,
-    keep: Keep,
+    keep: Retention,
 ) -> Vec<Action> {
     let mut actions = Vec::new();
     for (id, seen) in observed.among(touched) {
@@ -71,7 +71,7 @@ fn start_missing(
     now: Instant,
     actions: &mut Vec<Action>,
 ) {
-    // Containers of a later assignment are here: this one is an echo.
+    // The containers come from a later assignment, so this assignment is stale.
     if seen.fencing() > task.fencing {
         return;
     }
@@ -95,7 +95,7 @@ fn stop_all(seen: &ObservedTask, now: Instant, actions: &mut Vec<Action>) {
             Phase::Running if may_stop(seen, container) => {
                 actions.extend(stop_step(container, now).map(|step| step(key)));
             }
-            Phase::Exited(_) if container.runs_on => {
+            Phase::Exited(_) if container.runs_after_exit => {
                 actions.extend(stop_step(container, now).map(|step| step(key)));
             }
             Phase::Starting
@@ -127,7 +127,7 @@ fn remove_all(id: &TaskId, seen: &ObservedTask, actions: &mut Vec<Action>) {
     }
     for container in left
         .into_iter()
-        .filter(|container| !container.is_being_removed && !container.runs_on)
+        .filter(|container| !container.is_being_removed && !container.runs_after_exit)
     {
         actions.push(Action::Remove(container.tag.key.clone()));
     }

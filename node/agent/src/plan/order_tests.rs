@@ -1,4 +1,4 @@
-//! Container ordering and restarts, each step decided by an agent that has just started and knows only what the runtime lists.
+//! Tests container ordering and restarts. Each step uses a newly started agent, which knows only what the runtime lists.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use quorate_proto::agent as wire;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{Action, Keep, plan};
+use super::{Action, Retention, plan};
 use crate::assigned::{self, Assigned};
 use crate::observe::Observed;
-use crate::runtime::{Exit, Health, HealthStatus, Seen, Sighting};
+use crate::runtime::{Exit, Health, HealthStatus, ListedContainer, ListedState};
 
 fn assignment(digit: &str, containers: &[(&str, Value)]) -> wire::Assignment {
     let containers = containers.iter().map(|(name, options)| wire::Container {
@@ -26,8 +26,8 @@ fn assignment(digit: &str, containers: &[(&str, Value)]) -> wire::Assignment {
     }
 }
 
-fn exited(code: i32, ran_s: i64) -> Seen {
-    Seen::Exited(Exit {
+fn exited(code: i32, ran_s: i64) -> ListedState {
+    ListedState::Exited(Exit {
         code: Some(code),
         reason: String::new(),
         never_started: false,
@@ -37,9 +37,9 @@ fn exited(code: i32, ran_s: i64) -> Seen {
     })
 }
 
-fn sighting(of: &wire::Assignment, name: &str, state: Seen) -> Sighting {
+fn entry(of: &wire::Assignment, name: &str, state: ListedState) -> ListedContainer {
     let (_, task) = assigned::parse(of.clone(), "mi-1").unwrap();
-    Sighting {
+    ListedContainer {
         tag: task.containers[name].tag.clone(),
         runtime_id: name.to_owned(),
         state,
@@ -48,17 +48,21 @@ fn sighting(of: &wire::Assignment, name: &str, state: Seen) -> Sighting {
 }
 
 /// The actions, and the task's stop reason, `after_s` seconds after the agent found `listing`.
-fn decide(task: &wire::Assignment, listing: Vec<Sighting>, after_s: u64) -> (Vec<String>, String) {
+fn decide(
+    task: &wire::Assignment,
+    listing: Vec<ListedContainer>,
+    after_s: u64,
+) -> (Vec<String>, String) {
     let (mut assigned, mut observed) = (Assigned::default(), Observed::new("mi-1".to_owned()));
     let began = Instant::now();
     let now = began + Duration::from_secs(after_s);
-    observed.absorb(listing, began, 0);
-    // It looks at its containers before a node has answered.
+    observed.apply_listing(listing, began, 0);
+    // The agent lists its containers before a node has responded.
     observed.settle(&mut assigned, began, 0);
     let (id, parsed) = assigned::parse(task.clone(), "mi-1").unwrap();
     assigned.replace(9, vec![(id, parsed)]);
     let touched = observed.settle(&mut assigned, now, 0);
-    let keep = Keep {
+    let keep = Retention {
         wait: Duration::MAX,
         wall_ms: 0,
     };
@@ -84,21 +88,21 @@ fn waiting_for(condition: &str) -> wire::Assignment {
 #[test]
 fn each_condition_holds_a_container_back_until_it_is_met() {
     let cases = [
-        ("START", Seen::Running, true),
-        ("COMPLETE", Seen::Running, false),
+        ("START", ListedState::Running, true),
+        ("COMPLETE", ListedState::Running, false),
         ("COMPLETE", exited(1, 1), true),
-        ("SUCCESS", Seen::Running, false),
+        ("SUCCESS", ListedState::Running, false),
         ("SUCCESS", exited(0, 1), true),
-        ("HEALTHY", Seen::Running, false),
+        ("HEALTHY", ListedState::Running, false),
     ];
     for (condition, state, starts) in cases {
         let task = waiting_for(condition);
         assert_eq!(decide(&task, Vec::new(), 0).0, ["start init"]);
-        let (actions, _) = decide(&task, vec![sighting(&task, "init", state)], 0);
+        let (actions, _) = decide(&task, vec![entry(&task, "init", state)], 0);
         assert_eq!(actions, ["start app"][..usize::from(starts)], "{condition}");
     }
     let task = waiting_for("HEALTHY");
-    let mut healthy = sighting(&task, "init", Seen::Running);
+    let mut healthy = entry(&task, "init", ListedState::Running);
     healthy.health = Some(Health::new(HealthStatus::Healthy, b""));
     assert_eq!(decide(&task, vec![healthy], 0).0, ["start app"]);
 }
@@ -106,12 +110,12 @@ fn each_condition_holds_a_container_back_until_it_is_met() {
 #[test]
 fn a_dependency_that_fails_or_times_out_fails_the_task() {
     let task = waiting_for("SUCCESS");
-    let (actions, reason) = decide(&task, vec![sighting(&task, "init", exited(3, 1))], 0);
+    let (actions, reason) = decide(&task, vec![entry(&task, "init", exited(3, 1))], 0);
     assert!(
         actions.is_empty() && reason.contains("container init exited with code 3"),
         "{reason}"
     );
-    let running = || vec![sighting(&task, "init", Seen::Running)];
+    let running = || vec![entry(&task, "init", ListedState::Running)];
     assert_eq!(decide(&task, running(), 29), (Vec::new(), String::new()));
     let (actions, reason) = decide(&task, running(), 30);
     assert!(
@@ -125,7 +129,7 @@ fn an_unhealthy_dependency_is_not_waited_for_forever() {
     let app = json!({"dependsOn": [{"containerName": "db", "condition": "HEALTHY"}]});
     let task = assignment("a", &[("app", app), ("db", json!({}))]);
     let after = |status, seconds| {
-        let mut db = sighting(&task, "db", Seen::Running);
+        let mut db = entry(&task, "db", ListedState::Running);
         db.health = Some(Health::new(status, b""));
         decide(&task, vec![db], seconds).0
     };
@@ -144,11 +148,14 @@ fn containers_stop_in_reverse_order() {
     };
     let listing = |app| {
         vec![
-            sighting(&task, "app", app),
-            sighting(&task, "init", Seen::Running),
+            entry(&task, "app", app),
+            entry(&task, "init", ListedState::Running),
         ]
     };
-    assert_eq!(decide(&task, listing(Seen::Running), 0).0, ["stop app"]);
+    assert_eq!(
+        decide(&task, listing(ListedState::Running), 0).0,
+        ["stop app"]
+    );
     assert_eq!(decide(&task, listing(exited(143, 1)), 0).0, ["stop init"]);
 }
 
@@ -156,8 +163,7 @@ fn containers_stop_in_reverse_order() {
 fn a_container_is_restarted_only_as_its_policy_says() {
     let policy = json!({"restartPolicy": {"ignoredExitCodes": [7], "restartAttemptPeriod": 60}});
     let mut task = assignment("a", &[("app", policy)]);
-    let after =
-        |task: &wire::Assignment, state| decide(task, vec![sighting(task, "app", state)], 0).0;
+    let after = |task: &wire::Assignment, state| decide(task, vec![entry(task, "app", state)], 0).0;
     assert_eq!(after(&task, exited(1, 60)), ["restart app"]);
     assert!(after(&task, exited(1, 59)).is_empty() && after(&task, exited(7, 60)).is_empty());
     task.stop = true;
@@ -172,11 +178,11 @@ fn a_task_waits_until_its_predecessor_has_left_the_sticky_volume() {
         ..assignment(digit, &[("app", json!({}))])
     });
     assert_eq!(
-        decide(&new, vec![sighting(&old, "app", Seen::Running)], 0).0,
+        decide(&new, vec![entry(&old, "app", ListedState::Running)], 0).0,
         ["stop app"]
     );
     assert_eq!(
-        decide(&new, vec![sighting(&old, "app", exited(0, 1))], 0).0,
+        decide(&new, vec![entry(&old, "app", exited(0, 1))], 0).0,
         ["start app"]
     );
 }

@@ -1,5 +1,5 @@
-//! What `plan` promises, held against a small model of a runtime in which anything may happen at any time: starts succeed or
-//! fail, containers ignore their stop signal, exit or vanish, the agent dies, nodes repeat themselves and lag behind.
+//! Property tests of `plan` against a small model of a runtime. At random, starts succeed or fail, containers ignore their stop
+//! signal, exit or vanish, the agent dies, and nodes repeat messages or lag behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,16 +8,18 @@ use proptest::prelude::*;
 use quorate_proto::agent as wire;
 use tokio::time::Instant;
 
-use super::{Action, Keep, plan};
+use super::{Action, Retention, plan};
 use crate::assigned::{self, Assigned};
 use crate::observe::{Observed, Phase};
 use crate::report::Reporter;
-use crate::runtime::{ContainerSpec, Exit, Key, Seen, Sighting, StartError, Started, TaskId};
+use crate::runtime::{
+    ContainerSpec, Exit, Key, ListedContainer, ListedState, StartError, Started, TaskId,
+};
 
 const INSTANCE: &str = "mi-1";
 const TASKS: u8 = 3;
 const NAMES: [&str; 2] = ["main", "side"];
-/// More rounds of doing all that is asked than any of the promises needs.
+/// An upper bound on the rounds of planning and executing that convergence needs.
 const ROUNDS: usize = 200;
 
 #[derive(Clone, Debug)]
@@ -35,7 +37,7 @@ enum Step {
     Forget {
         task: u8,
     },
-    /// The oldest work under way ends, well or badly.
+    /// The oldest operation in flight succeeds or fails.
     Finish {
         is_good: bool,
     },
@@ -47,14 +49,14 @@ enum Step {
         task: u8,
         name: usize,
     },
-    Look,
+    List,
     Wait {
         seconds: u64,
     },
-    /// The agent is killed and comes back; what ran, runs.
+    /// The agent is killed and restarted. Its containers keep running.
     Die,
     /// The stream to the node breaks.
-    Part,
+    Disconnect,
     Acknowledge,
 }
 
@@ -68,15 +70,15 @@ fn step() -> impl Strategy<Value = Step> {
         6 => any::<bool>().prop_map(|is_good| Step::Finish { is_good }),
         2 => (task.clone(), name.clone()).prop_map(|(task, name)| Step::Exit { task, name }),
         1 => (task, name).prop_map(|(task, name)| Step::Vanish { task, name }),
-        3 => Just(Step::Look),
+        3 => Just(Step::List),
         2 => (0..40_u64).prop_map(|seconds| Step::Wait { seconds }),
         1 => Just(Step::Die),
-        1 => Just(Step::Part),
+        1 => Just(Step::Disconnect),
         2 => Just(Step::Acknowledge),
     ]
 }
 
-/// The world outside `plan`.
+/// The model of the agent's loop, the runtime and the control plane.
 struct World {
     began: Instant,
     now: Instant,
@@ -85,16 +87,16 @@ struct World {
     assigned: Assigned,
     observed: Observed,
     reporter: Reporter,
-    /// All that was reported.
+    /// Every report sent so far.
     reports: Vec<wire::Report>,
-    /// What really exists; it outlives the agent.
-    containers: BTreeMap<Key, Sighting>,
-    under_way: Vec<Action>,
-    /// How often each container was made, for all time.
+    /// The runtime's containers, which survive an agent restart.
+    containers: BTreeMap<Key, ListedContainer>,
+    in_flight: Vec<Action>,
+    /// How often each container has been created.
     made: BTreeMap<Key, u32>,
     /// The first fencing index of each task.
     fencing: BTreeMap<u8, u64>,
-    said: BTreeMap<TaskId, wire::TaskObserved>,
+    reported: BTreeMap<TaskId, wire::TaskObserved>,
 }
 
 impl World {
@@ -110,10 +112,10 @@ impl World {
             reporter: Reporter::default(),
             reports: Vec::new(),
             containers: BTreeMap::new(),
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             made: BTreeMap::new(),
             fencing: BTreeMap::new(),
-            said: BTreeMap::new(),
+            reported: BTreeMap::new(),
         }
     }
 
@@ -130,9 +132,9 @@ impl World {
             ..Default::default()
         };
         let known_status = self
-            .said
+            .reported
             .get(&id(task))
-            .map_or("PENDING", |said| &said.status)
+            .map_or("PENDING", |reported| &reported.status)
             .to_owned();
         let containers = NAMES.iter().map(container).collect();
         let task_id = id(task).to_string();
@@ -148,7 +150,8 @@ impl World {
     }
 
     fn wall_ms(&self) -> i64 {
-        i64::try_from((self.now - self.began).as_millis()).expect("a test takes no aeons")
+        i64::try_from((self.now - self.began).as_millis())
+            .expect("the test's duration fits in an i64")
     }
 
     fn take(&mut self, step: &Step) {
@@ -179,36 +182,37 @@ impl World {
             Step::Finish { is_good } => self.finish(*is_good),
             Step::Exit { task, name } => self.exit(&key(*task, name), 1),
             Step::Vanish { task, name } => drop(self.containers.remove(&key(*task, name))),
-            Step::Look => self.look(),
+            Step::List => self.list(),
             Step::Wait { seconds } => self.wait(Duration::from_secs(*seconds)),
             Step::Die => {
-                self.under_way.clear();
+                self.in_flight.clear();
                 self.assigned = Assigned::default();
                 self.observed = Observed::new(INSTANCE.to_owned());
-                self.reporter.start_over();
-                self.look();
+                self.reporter.reset();
+                self.list();
             }
-            Step::Part => self.reporter.start_over(),
+            Step::Disconnect => self.reporter.reset(),
             Step::Acknowledge => self.acknowledge(),
         }
     }
 
-    /// No time passes without a tick, at which the agent looks at tasks that have deadlines.
+    /// Advances time and runs the agent's tick, which marks the tasks that have deadlines.
     fn wait(&mut self, time: Duration) {
         self.now += time;
-        self.observed.touch_ending();
+        self.observed.touch_tasks_with_deadlines();
     }
 
-    fn look(&mut self) {
+    fn list(&mut self) {
         self.now += Duration::from_millis(1);
         let listing = self.containers.values().cloned().collect();
-        self.observed.absorb(listing, self.now, self.wall_ms());
+        self.observed
+            .apply_listing(listing, self.now, self.wall_ms());
     }
 
     fn acknowledge(&mut self) {
         let seq = self.reports.last().map_or(0, |report| report.seq);
         let mut stopped = self.reporter.acknowledge(seq);
-        // To make it short, what has ended and was not reported yet counts as acknowledged, too.
+        // To simplify the model, ended tasks count as acknowledged even if they are not reported yet.
         let ended = self.observed.tasks().filter(|(_, task)| task.ended);
         stopped.extend(ended.map(|(id, _)| *id));
         for id in stopped {
@@ -221,9 +225,9 @@ impl World {
         if let Some(found) = self
             .containers
             .get_mut(key)
-            .filter(|found| found.state == Seen::Running)
+            .filter(|found| found.state == ListedState::Running)
         {
-            found.state = Seen::Exited(Exit {
+            found.state = ListedState::Exited(Exit {
                 code: Some(code),
                 reason: String::new(),
                 never_started: false,
@@ -234,11 +238,11 @@ impl World {
         }
     }
 
-    /// Settles, asks, begins what is asked, and reports, as the agent does in each turn. Says what was asked.
-    fn ask(&mut self) -> Vec<Action> {
+    /// Runs one turn of the agent's loop: settles, plans, begins the actions and reports. Returns the actions.
+    fn turn(&mut self) -> Vec<Action> {
         let wall_ms = self.wall_ms();
         let touched = self.observed.settle(&mut self.assigned, self.now, wall_ms);
-        let keep = Keep {
+        let keep = Retention {
             wait: self.cleanup_wait,
             wall_ms,
         };
@@ -252,13 +256,13 @@ impl World {
             None => observed.summary(assigned),
         });
         self.reports.extend(report);
-        self.judge();
+        self.check_invariants();
         actions
     }
 
     fn begin(&mut self, action: &Action) {
         if let Action::Remove(key) = action {
-            self.judge_removal(key);
+            self.check_removal(key);
         }
         match action {
             Action::Start(spec) | Action::Restart(spec) => self.observed.starting(spec, self.now),
@@ -277,19 +281,19 @@ impl World {
             }
         }
         if !matches!(action, Action::Forget(_) | Action::Cancel(_)) {
-            self.under_way.push(action.clone());
+            self.in_flight.push(action.clone());
         }
     }
 
     fn finish(&mut self, is_good: bool) {
-        if self.under_way.is_empty() {
+        if self.in_flight.is_empty() {
             return;
         }
         self.now += Duration::from_millis(1);
-        match self.under_way.remove(0) {
+        match self.in_flight.remove(0) {
             Action::Start(spec) | Action::Restart(spec) => self.finish_start(&spec, is_good),
             Action::Kill(key) => self.exit(&key, 137),
-            // A container may be deaf to it.
+            // A container may ignore the stop signal.
             Action::Stop(key) if is_good => self.exit(&key, 143),
             Action::Remove(key) => {
                 self.containers.remove(&key);
@@ -311,13 +315,13 @@ impl World {
             (false, true) => {
                 if !self.containers.contains_key(&key) {
                     *self.made.entry(key.clone()).or_default() += 1;
-                    let sighting = Sighting {
+                    let entry = ListedContainer {
                         tag: spec.tag.clone(),
                         runtime_id: key.to_string(),
-                        state: Seen::Running,
+                        state: ListedState::Running,
                         health: None,
                     };
-                    self.containers.insert(key.clone(), sighting);
+                    self.containers.insert(key.clone(), entry);
                 }
                 Ok(Started {
                     runtime_id: key.to_string(),
@@ -329,14 +333,14 @@ impl World {
         self.observed.start_ended(&key, result, self.now, wall_ms);
     }
 
-    /// Nothing is removed before the last of its task has ended, and the cleanup wait has passed since.
-    fn judge_removal(&self, key: &Key) {
+    /// Checks that a container is removed only after its whole task has ended and the cleanup wait has passed.
+    fn check_removal(&self, key: &Key) {
         let found = self.containers.iter().filter(|(k, _)| k.task == key.task);
         for (key, found) in found {
             match &found.state {
-                Seen::Running => panic!("{key} is to be removed while it runs"),
-                Seen::Created => {}
-                Seen::Exited(exit) => {
+                ListedState::Running => panic!("{key} is to be removed while it runs"),
+                ListedState::Created => {}
+                ListedState::Exited(exit) => {
                     let kept_ms =
                         u64::try_from(self.wall_ms() - exit.at_ms).expect("it ended before now");
                     assert!(
@@ -348,10 +352,10 @@ impl World {
         }
     }
 
-    /// What must hold at all times.
-    fn judge(&mut self) {
+    /// Checks the invariants that must hold after every turn.
+    fn check_invariants(&mut self) {
         let starting: Vec<_> = self
-            .under_way
+            .in_flight
             .iter()
             .filter_map(|action| match action {
                 Action::Start(spec) => Some(&spec.tag.key),
@@ -365,23 +369,23 @@ impl World {
             "one start at a time for one container"
         );
         for (id, now) in self.observed.summary(&self.assigned) {
-            // After the agent's death nothing is said of a task until its assignment is heard again.
+            // A restarted agent does not report a task until it has received the assignment again.
             if self.assigned.task(&id).is_none() && !self.assigned.is_complete() {
                 continue;
             }
-            if let Some(before) = self.said.get(&id) {
+            if let Some(before) = self.reported.get(&id) {
                 assert!(
                     rank(&now.status) >= rank(&before.status),
                     "{before:?} went back to {now:?}"
                 );
             }
-            self.said.insert(id, now);
+            self.reported.insert(id, now);
         }
-        self.judge_kept();
+        self.check_exits_reported();
     }
 
-    /// What has ended is never said to run.
-    fn judge_kept(&self) {
+    /// Checks that an exited container is always reported as STOPPED.
+    fn check_exits_reported(&self) {
         let summary = self.observed.summary(&self.assigned);
         for (id, task) in self.observed.tasks() {
             let has_ended = |name: &String| {
@@ -389,31 +393,31 @@ impl World {
                     .get(name)
                     .is_some_and(|container| container.exit().is_some())
             };
-            let said = summary
+            let reported = summary
                 .get(id)
                 .into_iter()
-                .flat_map(|said| &said.containers);
-            for container in said.filter(|said| has_ended(&said.name)) {
+                .flat_map(|reported| &reported.containers);
+            for container in reported.filter(|reported| has_ended(&reported.name)) {
                 assert_eq!(container.status, "STOPPED", "{id}");
             }
         }
     }
 
-    /// Does all that is asked, without further accidents, until nothing is.
-    fn come_to_rest(&mut self) {
+    /// Executes the planned actions without faults until no more are planned.
+    fn converge(&mut self) {
         for _ in 0..ROUNDS {
             // Longer than any deadline that may be running.
             self.wait(Duration::from_secs(11));
-            self.look();
+            self.list();
             self.acknowledge();
-            if self.ask().is_empty() && self.under_way.is_empty() {
+            if self.turn().is_empty() && self.in_flight.is_empty() {
                 return;
             }
-            while !self.under_way.is_empty() {
+            while !self.in_flight.is_empty() {
                 self.finish(true);
             }
         }
-        panic!("no rest after {ROUNDS} rounds");
+        panic!("the agent did not converge in {ROUNDS} rounds");
     }
 }
 
@@ -428,7 +432,7 @@ fn key(task: u8, name: &usize) -> Key {
     }
 }
 
-/// None, shorter than what the steps take, longer than all of them.
+/// A cleanup wait that is zero, shorter than a typical run, or longer than any run.
 fn cleanup_wait() -> impl Strategy<Value = u64> {
     prop_oneof![Just(0), 1..60_u64, Just(3 * 60 * 60)]
 }
@@ -438,7 +442,7 @@ fn rank(status: &str) -> u8 {
         "PENDING" => 0,
         "RUNNING" => 1,
         "STOPPED" => 2,
-        other => panic!("no status of ours: {other}"),
+        other => panic!("unknown status: {other}"),
     }
 }
 
@@ -451,7 +455,7 @@ proptest! {
             quick.take(step);
             thorough.take(step);
             thorough.observed.touch_all(&thorough.assigned);
-            prop_assert_eq!(quick.ask(), thorough.ask(), "asked after {:?}", step);
+            prop_assert_eq!(quick.turn(), thorough.turn(), "asked after {:?}", step);
             prop_assert_eq!(quick.reports.last(), thorough.reports.last(), "reported after {:?}", step);
             let (seen, all) = (quick.observed.summary(&quick.assigned), thorough.observed.summary(&thorough.assigned));
             prop_assert_eq!(seen, all, "seen after {:?}", step);
@@ -463,9 +467,9 @@ proptest! {
         let mut world = World::new(wait_s);
         for step in &steps {
             world.take(step);
-            world.ask();
+            world.turn();
         }
-        // Only what vanished before anyone had heard of it, with the one agent that knew of it, may be made again.
+        // A container may be created twice only if it vanished unreported and the agent that knew of it died.
         let has = |is_it: fn(&Step) -> bool| steps.iter().any(is_it);
         let is_traceless = has(|step| matches!(step, Step::Die)) && has(|step| matches!(step, Step::Vanish { .. }));
         for (key, times) in &world.made {
@@ -478,9 +482,9 @@ proptest! {
         let mut world = World::new(wait_s);
         for step in &steps {
             world.take(step);
-            world.ask();
+            world.turn();
         }
-        world.come_to_rest();
+        world.converge();
         for (id, task) in world.observed.tasks() {
             let phases: Vec<_> = task.containers.values().map(|container| &container.phase).collect();
             match &task.cause {
@@ -488,12 +492,12 @@ proptest! {
                 Some(_) => prop_assert!(phases.iter().all(|phase| matches!(phase, Phase::Exited(_))), "{id}: {phases:?}"),
             }
         }
-        // What was asked once and done is not asked again, whichever tasks are looked at.
+        // Completed actions are not planned again, even if all tasks are reviewed.
         world.observed.touch_all(&world.assigned);
-        prop_assert!(world.ask().is_empty());
-        // What has ended is there until its time has come, and not longer.
+        prop_assert!(world.turn().is_empty());
+        // Ended containers are gone once the cleanup wait has passed.
         world.now += world.cleanup_wait;
-        world.come_to_rest();
+        world.converge();
         let lives = |id: &TaskId| world.observed.tasks().any(|(seen, task)| seen == id && !task.ended);
         let is_over = |id: &TaskId| world.assigned.task(id).is_none() && !lives(id);
         let must_be_gone = |key: &&Key| world.assigned.is_complete() && is_over(&key.task);
@@ -501,22 +505,22 @@ proptest! {
     }
 
     #[test]
-    fn a_stop_always_ends(is_deaf in any::<bool>(), wait_s in cleanup_wait(), steps in prop::collection::vec(step(), 0..30)) {
+    fn a_stop_always_ends(ignores_stop in any::<bool>(), wait_s in cleanup_wait(), steps in prop::collection::vec(step(), 0..30)) {
         let mut world = World::new(wait_s);
         for step in &steps {
             world.take(step);
-            world.ask();
+            world.turn();
         }
         for task in 0..TASKS {
             world.take(&Step::Assign { task, stop: true });
         }
         let began = world.now;
-        while world.containers.values().any(|found| found.state == Seen::Running) {
-            world.ask();
-            while !world.under_way.is_empty() {
-                world.finish(!is_deaf);
+        while world.containers.values().any(|found| found.state == ListedState::Running) {
+            world.turn();
+            while !world.in_flight.is_empty() {
+                world.finish(!ignores_stop);
             }
-            world.look();
+            world.list();
             world.wait(Duration::from_millis(500));
             prop_assert!(world.now < began + Duration::from_secs(60), "still running: {:?}", world.containers);
         }

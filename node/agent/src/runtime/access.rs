@@ -1,4 +1,4 @@
-//! What logs, metrics and exec need of a real runtime: a container's output, its use of resources, and a way into it.
+//! Access to containers for logs, metrics, exec and port forwarding. Dispatches to the Docker or the process runtime.
 
 use std::path::PathBuf;
 
@@ -25,11 +25,11 @@ pub(crate) struct Container {
 pub(crate) enum LogSource {
     /// Docker's `json-file`, rotated through this many files.
     JsonFile(PathBuf, u32),
-    /// The same of Docker's `local`.
+    /// Docker's `local` log driver, rotated through this many files.
     Local(PathBuf, u32),
     /// Standard output and standard error as they were written, each rotated through this many files.
     Plain([PathBuf; 2], u32),
-    /// Only through [`Access::follow`].
+    /// The output is available only from the engine's API, through [`Access::follow`].
     Engine,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Piece {
     pub(crate) text: Bytes,
 }
 
-/// Ends when the container does. An error is transient.
+/// A container's output stream, which ends when the container exits. Errors are transient.
 pub(crate) type Pieces = BoxStream<'static, Result<Piece, String>>;
 
 /// A container's totals since its start, and its memory now.
@@ -54,7 +54,7 @@ pub(crate) struct Counters {
     pub(crate) shares_network: bool,
 }
 
-/// Errors are texts for the user.
+/// A handle to the containers of either runtime. Its errors are messages for the user.
 #[derive(Clone)]
 pub(crate) enum Access {
     Docker(DockerAccess),

@@ -1,4 +1,4 @@
-//! Which runtime an agent uses on this machine, and what is asked of a Docker engine beside running containers.
+//! Selects the runtime for this machine. Also has the Docker operations that the CLI needs: engine checks and image import and export.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::config::{AgentError, Config, RuntimeChoice};
 pub struct Detected {
     /// Docker or Process, never Auto.
     pub choice: RuntimeChoice,
-    /// Why, for people.
+    /// A human-readable reason for the choice.
     pub why: String,
 }
 
@@ -35,15 +35,15 @@ pub async fn detect(config: &Config) -> Result<Detected, AgentError> {
 /// What `doctor` and `join` report of a Docker engine that answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineHealth {
-    /// Where it keeps images and containers.
+    /// The directories in which the engine keeps images and containers.
     pub directories: Vec<String>,
-    /// Whether containers keep running while it restarts.
+    /// Whether containers keep running while the engine restarts.
     pub has_live_restore: bool,
     /// A fault that keeps tasks from starting, followed by its fix; empty if there is none.
     pub problem: String,
-    /// What will become one; empty if there is nothing.
+    /// A condition that will become a fault; empty if there is none.
     pub warning: String,
-    /// What tasks lack in the engine's modes, each with what to do about it.
+    /// The features that tasks lack because of the engine's configuration, each with advice.
     pub limits: Vec<(&'static str, &'static str)>,
 }
 
@@ -87,7 +87,7 @@ pub async fn export_image(
     exported.await.map_err(docker_failed)
 }
 
-/// Removes an image that [`import_image`] made, unless containers of others need it.
+/// Removes an image that [`import_image`] made, unless a container still uses it.
 pub async fn remove_image(config: &Config, image: &str) -> Result<(), AgentError> {
     let removed = async { Docker::connect(config).await?.remove_image(image).await };
     removed.await.map_err(docker_failed)
@@ -100,17 +100,17 @@ fn docker_failed(source: RuntimeError) -> AgentError {
     }
 }
 
-/// A runtime chosen, and for Docker already spoken to.
+/// The selected runtime. For Docker, it holds the open connection.
 pub(crate) enum Selected {
     Docker(Box<Docker>),
     Process { why: String },
 }
 
-/// The choice behind [`detect`], with the connection made.
+/// Selects the runtime that `config` asks for, and connects to Docker if needed.
 pub(crate) async fn select(config: &Config) -> Result<Selected, AgentError> {
     match config.runtime {
         RuntimeChoice::Process => Ok(Selected::Process {
-            why: "asked for".to_owned(),
+            why: "selected by the runtime setting".to_owned(),
         }),
         RuntimeChoice::Docker => match Docker::connect(config).await {
             Ok(docker) => Ok(Selected::Docker(Box::new(docker))),
@@ -122,7 +122,7 @@ pub(crate) async fn select(config: &Config) -> Result<Selected, AgentError> {
         RuntimeChoice::Auto => Ok(match Docker::connect(config).await {
             Ok(docker) => Selected::Docker(Box::new(docker)),
             Err(error) => Selected::Process {
-                why: format!("no Docker engine: {error}"),
+                why: format!("Docker is not available: {error}"),
             },
         }),
     }
@@ -131,15 +131,15 @@ pub(crate) async fn select(config: &Config) -> Result<Selected, AgentError> {
 /// What an image declares.
 #[derive(Debug, Default)]
 pub struct ImageFacts {
-    /// Paths.
+    /// The paths that the image declares as volumes.
     pub volumes: Vec<String>,
-    /// Each is `PORT/PROTOCOL`.
+    /// The exposed ports, each as `PORT/PROTOCOL`.
     pub ports: Vec<String>,
-    /// Set if it was built or loaded here, so that no other machine can pull it.
+    /// The image id, if the image was built or loaded locally and so cannot be pulled by other machines.
     pub local_id: Option<String>,
 }
 
-/// `None` if there is no engine, or it lacks the image.
+/// Inspects a local image. Returns `None` if there is no engine or the engine lacks the image.
 pub async fn inspect_image(config: &Config, image: &str) -> Option<ImageFacts> {
     let (found, is_local) = Docker::connect(config)
         .await

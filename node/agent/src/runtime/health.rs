@@ -1,28 +1,28 @@
-//! Health checks of containers: what is to be run, and how well a container is by it. Who runs it is each runtime's own affair.
+//! The definition and the result of a container health check. Each runtime runs the checks in its own way.
 
 use serde::{Deserialize, Serialize};
 
-/// As much as is kept of what a check prints; Docker keeps the same.
-pub(crate) const OUTPUT_MOST: usize = 4096;
+/// How many bytes of a check's output are kept. Docker has the same limit.
+pub(crate) const OUTPUT_MAX: usize = 4096;
 
-/// What is to be run in a container, how often, and what its failures come to.
+/// A container's health check: its command, its schedule and its failure threshold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthCheck {
-    /// `CMD` and the words of a command, or `CMD-SHELL` and a line for the shell; never without either.
+    /// Either `CMD` followed by arguments, or `CMD-SHELL` followed by a shell command.
     pub command: Vec<String>,
-    /// From the container's start to the first run, and from the end of one to the next.
+    /// The delay before the first run, and between the end of a run and the next run.
     pub interval_s: u64,
-    /// A run that takes longer has failed.
+    /// A run that takes longer than this fails.
     pub timeout_s: u64,
-    /// So many failures in a row make the container unhealthy.
+    /// The number of consecutive failures that make the container unhealthy.
     pub retries: u64,
-    /// Failures so soon after the start do not count until the first success.
+    /// Failures within this time after the start are ignored, unless a run has already passed.
     pub start_period_s: u64,
 }
 
 impl HealthCheck {
-    /// The words of the command, a shell's among them where one is asked for.
-    pub(crate) fn words(&self) -> Vec<String> {
+    /// The command line to execute, which starts with `/bin/sh -c` for `CMD-SHELL`.
+    pub(crate) fn argv(&self) -> Vec<String> {
         let shell: &[&str] = match self.command.first().map(String::as_str) {
             Some("CMD-SHELL") => &["/bin/sh", "-c"],
             _ => &[],
@@ -36,25 +36,25 @@ impl HealthCheck {
     }
 }
 
-/// How well a container is.
+/// The result of a container's health checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// In a word.
+    /// The current status.
     pub status: HealthStatus,
-    /// What the last run of the check printed, or why there was none. For people.
+    /// The output of the last run, or why the check could not run. For display only.
     pub output: String,
 }
 
 impl Health {
-    /// With as much of the output as is kept.
+    /// Creates a result, truncating `output` to the limit.
     pub(crate) fn new(status: HealthStatus, output: &[u8]) -> Self {
-        let kept = &output[..output.len().min(OUTPUT_MOST)];
+        let kept = &output[..output.len().min(OUTPUT_MAX)];
         let output = String::from_utf8_lossy(kept).trim().to_owned();
         Self { status, output }
     }
 }
 
-/// How well a container is, in ECS's words.
+/// A container's health status, as ECS defines it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum HealthStatus {
@@ -63,12 +63,12 @@ pub enum HealthStatus {
     Unknown,
     /// The check passes.
     Healthy,
-    /// It failed too often.
+    /// The check has failed `retries` times in a row.
     Unhealthy,
 }
 
 impl HealthStatus {
-    /// ECS's word.
+    /// The status as ECS spells it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "UNKNOWN",
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_line_goes_to_a_shell_and_words_do_not() {
-        let words = |command: &[&str]| {
+        let argv = |command: &[&str]| {
             let check = HealthCheck {
                 command: command.iter().map(|word| (*word).to_owned()).collect(),
                 interval_s: 1,
@@ -92,19 +92,19 @@ mod tests {
                 retries: 1,
                 start_period_s: 0,
             };
-            check.words()
+            check.argv()
         };
-        assert_eq!(words(&["CMD", "test", "-e", "x"]), ["test", "-e", "x"]);
+        assert_eq!(argv(&["CMD", "test", "-e", "x"]), ["test", "-e", "x"]);
         assert_eq!(
-            words(&["CMD-SHELL", "test -e x"]),
+            argv(&["CMD-SHELL", "test -e x"]),
             ["/bin/sh", "-c", "test -e x"]
         );
     }
 
     #[test]
     fn of_a_long_output_the_beginning_is_kept() {
-        let health = Health::new(HealthStatus::Healthy, &[b'x'; OUTPUT_MOST + 1]);
-        assert_eq!(health.output.len(), OUTPUT_MOST);
+        let health = Health::new(HealthStatus::Healthy, &[b'x'; OUTPUT_MAX + 1]);
+        assert_eq!(health.output.len(), OUTPUT_MAX);
         assert_eq!(
             Health::new(HealthStatus::Healthy, b"\xff a\n").output,
             "\u{fffd} a"

@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ContainerSpec, Key, RuntimeError, Seen, Sighting, StartError, Started, StopSignal, TaskId,
+    ContainerSpec, Key, ListedContainer, ListedState, RuntimeError, StartError, Started,
+    StopSignal, TaskId,
 };
 use crate::network::NetworkMember;
 
@@ -30,9 +31,9 @@ pub struct Pulled {
 /// How much of a task is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
-    /// Its containers have ended: shared namespaces, secret files and its cgroup go.
+    /// The task's containers have ended. Remove its shared namespaces, secret files and cgroup.
     Ended,
-    /// Its containers were removed: task-scoped volumes go as well.
+    /// The task's containers were removed. Also remove its task-scoped volumes.
     Removed,
 }
 
@@ -53,9 +54,9 @@ pub enum MetadataRoute {
 /// What the metadata endpoint shows of a container beyond what the agent tracks.
 #[derive(Clone, Debug, Default)]
 pub struct ContainerDetails {
-    /// The runtime's id for it.
+    /// The runtime's id for the container.
     pub id: Option<String>,
-    /// The runtime's name for it.
+    /// The runtime's name for the container.
     pub name: Option<String>,
     /// The reference of its image.
     pub image: Option<String>,
@@ -63,46 +64,46 @@ pub struct ContainerDetails {
     pub image_id: Option<String>,
     /// All its labels.
     pub labels: BTreeMap<String, String>,
-    /// RFC 3339.
+    /// The creation time in RFC 3339 format.
     pub created_at: Option<String>,
-    /// RFC 3339; absent before its start.
+    /// The start time in RFC 3339 format; `None` before the container starts.
     pub started_at: Option<String>,
     /// Its IPv4 addresses.
     pub addresses: Vec<String>,
 }
 
-/// What runs containers, and their health checks. Each call is safe to repeat.
+/// Runs containers and their health checks. Every method is idempotent.
 pub trait Runtime: Send + Sync + 'static {
-    /// Its name (`docker`, `process`), and the version of it.
+    /// The runtime's name (`docker` or `process`) and version.
     fn version(&self) -> (&'static str, String);
 
     /// Every container of the given instances, in any state.
     fn list(
         &self,
         instances: &[String],
-    ) -> impl Future<Output = Result<Vec<Sighting>, RuntimeError>> + Send;
+    ) -> impl Future<Output = Result<Vec<ListedContainer>, RuntimeError>> + Send;
 
-    /// Makes the container unless it exists, starts it unless it ran. `cancel` is heeded until the container exists.
+    /// Creates the container unless it exists, and starts it unless it has run. `cancel` has effect only until the container exists.
     fn start(
         &self,
         spec: &ContainerSpec,
         cancel: &CancellationToken,
     ) -> impl Future<Output = Result<Started, StartError>> + Send;
 
-    /// Sends a signal; content if the container ended already.
+    /// Sends a signal. Succeeds if the container has already exited.
     fn signal(
         &self,
         runtime_id: &str,
         signal: StopSignal,
     ) -> impl Future<Output = Result<(), RuntimeError>> + Send;
 
-    /// Removes a stopped container and all that it left; content if there is none.
+    /// Removes a stopped container and its files. Succeeds if the container does not exist.
     fn remove(&self, runtime_id: &str) -> impl Future<Output = Result<(), RuntimeError>> + Send;
 
-    /// Pokes whenever a container may have changed, or its health. Runs until dropped; may miss things, the agent looks by itself too.
-    fn watch(&self, poke: Arc<Notify>) -> impl Future<Output = Infallible> + Send;
+    /// Notifies whenever a container's state or health may have changed. Runs until dropped. It may miss events, because the agent also polls.
+    fn watch(&self, wakeup: Arc<Notify>) -> impl Future<Output = Infallible> + Send;
 
-    /// The containers that run now, of at least those with these ids. A runtime whose list can lag behind an exit must look at each.
+    /// The ids of the running containers, covering at least the given ids. A runtime whose listing can lag must inspect each container.
     fn running_among(
         &self,
         instances: &[String],
@@ -110,12 +111,12 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> impl Future<Output = Result<BTreeSet<String>, RuntimeError>> + Send {
         async {
             let listed = self.list(instances).await?.into_iter();
-            let running = listed.filter(|one| one.state == Seen::Running);
+            let running = listed.filter(|one| one.state == ListedState::Running);
             Ok(running.map(|one| one.runtime_id).collect())
         }
     }
 
-    /// What is wrong with the machine although the runtime answers.
+    /// Checks for faults of the machine that can exist while the runtime still responds.
     fn check_machine(&self) -> impl Future<Output = MachineHealth> + Send {
         ready(MachineHealth::default())
     }
@@ -146,7 +147,7 @@ pub trait Runtime: Send + Sync + 'static {
         ready(Ok(None))
     }
 
-    /// Deletes a copy with its data, unless a container runs with it; content if there is none.
+    /// Deletes a copy with its data, unless a running container uses it. Succeeds if the copy does not exist.
     fn delete_volume_copy(
         &self,
         _name: &str,
@@ -169,12 +170,12 @@ pub trait Runtime: Send + Sync + 'static {
         false
     }
 
-    /// Its part in the task network, if it can give tasks addresses.
+    /// The runtime's handle to the task network, if it can give tasks addresses.
     fn network(&self) -> Option<Arc<dyn NetworkMember>> {
         None
     }
 
-    /// The attributes that say which members of a task definition it applies.
+    /// The capability attributes, which say which task definition fields this runtime supports.
     fn capabilities(&self) -> Vec<String> {
         Vec::new()
     }
@@ -207,7 +208,7 @@ pub trait Runtime: Send + Sync + 'static {
         )))
     }
 
-    /// Removes what a task has beside its containers.
+    /// Removes a task's resources other than its containers.
     fn release(
         &self,
         _task: TaskId,
@@ -234,7 +235,7 @@ pub trait Runtime: Send + Sync + 'static {
         ready(Vec::new())
     }
 
-    /// What only the runtime knows of a container.
+    /// A container's details for the metadata endpoint.
     fn details(&self, _key: &Key) -> impl Future<Output = Option<ContainerDetails>> + Send {
         ready(None)
     }

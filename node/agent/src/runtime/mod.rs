@@ -1,7 +1,7 @@
-//! What runs containers: one trait and the words it needs. A Docker engine and plain processes implement it here, and `choice` decides between
-//! them; a simulation brings its own to [`run_in`](crate::run_in).
+//! The [`Runtime`] trait and its types. This crate implements the trait for Docker and for plain processes, and `choice` selects
+//! between them. A simulation passes its own implementation to [`run_in`](crate::run_in).
 //!
-//! A runtime remembers: every container carries a [`Tag`], and what `list` finds is all that an agent knows after its own death.
+//! A runtime stores a [`Tag`] with every container. A restarted agent rebuilds its view of the containers from those tags.
 
 pub(crate) mod access;
 pub(crate) mod choice;
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use docker::volume_access::{LocalCopy, VolumeAccess, VolumeUser};
 pub(crate) use docker::{Docker, with_digest};
-pub(crate) use health::OUTPUT_MOST;
+pub(crate) use health::OUTPUT_MAX;
 pub use health::{Health, HealthCheck, HealthStatus};
 pub use interface::{ContainerDetails, MetadataRoute, Pulled, Release, Runtime};
 use options::{ContainerOptions, RestartPolicy, TaskSetup};
@@ -33,7 +33,7 @@ pub(crate) use process::Process;
 pub struct TaskId(u128);
 
 impl TaskId {
-    /// The id, if `text` is one.
+    /// Parses 32 hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
         let fits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let number = u128::from_str_radix(text, 16).ok()?;
@@ -61,7 +61,7 @@ impl TryFrom<String> for TaskId {
     }
 }
 
-/// One container of one task; there is never a second one with the same key.
+/// Uniquely identifies one container of one task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key {
     /// The task.
@@ -79,11 +79,11 @@ impl fmt::Display for Key {
 /// A container port and the host port the control plane decided for it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Port {
-    /// In the container.
+    /// The port inside the container.
     pub container: u16,
-    /// On the host.
+    /// The port on the host.
     pub host: u16,
-    /// What it speaks.
+    /// The transport protocol.
     pub protocol: Protocol,
 }
 
@@ -94,7 +94,7 @@ impl fmt::Display for Port {
     }
 }
 
-/// What a port speaks.
+/// A transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -117,7 +117,7 @@ impl Protocol {
 /// ECS's words for a container that the kernel killed at its memory limit.
 pub const OUT_OF_MEMORY: &str = "OutOfMemoryError: Container killed due to memory usage";
 
-/// What a container carries so that an agent that knows nothing finds all it needs to go on with its rules.
+/// The metadata stored with each container. A restarted agent can manage the container from its tag alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tag {
     /// Which container of which task it is.
@@ -128,25 +128,25 @@ pub struct Tag {
     pub cluster_arn: String,
     /// Family of the task definition.
     pub family: String,
-    /// Its revision.
+    /// Revision of the task definition.
     pub revision: String,
     /// The instance that the task was assigned to.
     pub instance_id: String,
     /// Raft index of the assignment this container comes from.
     pub fencing: u64,
-    /// Its end is the end of the task.
+    /// Whether the task stops when this container exits.
     pub essential: bool,
-    /// How long it may take to end after [`StopSignal::Stop`].
+    /// How long the container may take to exit after [`StopSignal::Stop`].
     pub stop_timeout_s: u64,
-    /// Its ports.
+    /// The container's port mappings.
     pub ports: Vec<Port>,
-    /// Ids of the GPUs that are its own. (Containers of older agents have none.)
+    /// Ids of the GPUs allocated to the container. Empty for containers of older agents.
     #[serde(default)]
     pub gpus: Vec<String>,
-    /// The containers of its task that stop after it.
+    /// The containers that this container depends on. They are stopped after it.
     #[serde(default)]
     pub depends_on: Vec<String>,
-    /// When it is started again after it ended.
+    /// When to restart the container after it exits.
     #[serde(default)]
     pub restart_policy: Option<RestartPolicy>,
     /// The sticky volumes of its task.
@@ -158,7 +158,7 @@ pub struct Tag {
     /// The service that started its task; may be empty.
     #[serde(default)]
     pub service: String,
-    /// A line of its output that matches this begins a log event. Empty: every line is one.
+    /// An output line that matches this pattern begins a log event. If the pattern is empty, every line is an event.
     #[serde(default)]
     pub multiline_pattern: String,
 }
@@ -167,32 +167,32 @@ pub struct Tag {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkMode {
-    /// In a network of its own, with its ports mapped.
+    /// The container has its own network namespace, with mapped ports.
     Bridge,
-    /// In the host's.
+    /// The container uses the host's network.
     Host,
-    /// Not at all.
+    /// The container has no network.
     None,
-    /// In one that it shares with the containers of its task and nobody else. These are the ports of them all, which are mapped.
+    /// The task's containers share a private network namespace. The list holds the port mappings of all of them.
     Awsvpc(Vec<Port>),
 }
 
 /// Everything a runtime needs to start a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
-    /// What it has to carry.
+    /// The metadata to store with the container.
     pub tag: Tag,
     /// Name of the image.
     pub image: String,
-    /// Takes the place of the image's own, unless it is empty.
+    /// Overrides the image's entry point, unless empty.
     pub entry_point: Vec<String>,
-    /// Takes the place of the image's own, unless it is empty.
+    /// Overrides the image's command, unless empty.
     pub command: Vec<String>,
     /// What the task definition puts into the environment.
     pub environment: BTreeMap<String, String>,
     /// How it reaches the network.
     pub network: NetworkMode,
-    /// Relative weight, 1024 a core; 0 = the runtime's own.
+    /// Relative CPU weight, 1024 per core; 0 = the runtime's default.
     pub cpu_shares: u64,
     /// Hard limit in CPU units; 0 = none.
     pub cpu_limit_units: u64,
@@ -200,31 +200,31 @@ pub struct ContainerSpec {
     pub memory_mib: u64,
     /// Soft limit; 0 = none.
     pub memory_reservation_mib: u64,
-    /// How many GPUs it asks for; which it gets, its tag says. (Records of older agents have none.)
+    /// The number of GPUs requested. The tag lists the allocated ids. Absent in records of older agents.
     #[serde(default)]
     pub gpus: u64,
-    /// Where it starts; empty = the image's own.
+    /// The working directory; empty = the image's default.
     pub working_directory: String,
-    /// Who it runs as; empty = the image's own.
+    /// The user to run as; empty = the image's default.
     pub user: String,
-    /// What the task definition labels it with.
+    /// Docker labels from the task definition.
     pub labels: BTreeMap<String, String>,
-    /// It gets all rights on the host.
+    /// Whether the container has full privileges on the host.
     pub privileged: bool,
-    /// It cannot write to its root.
+    /// Whether the root file system is read-only.
     pub readonly_root: bool,
-    /// Its own name for itself; empty = the runtime's choice.
+    /// The container's host name; empty = the runtime's default.
     pub hostname: String,
-    /// What is checked while it runs. Without one nothing is, whatever its image says. (Records of older agents have none.)
+    /// The health check. With `None`, no check runs, even if the image defines one. Absent in records of older agents.
     #[serde(default)]
     pub health_check: Option<HealthCheck>,
-    /// Its ARN.
+    /// The container's ARN.
     #[serde(default)]
     pub arn: String,
-    /// Further members of its definition.
+    /// The remaining fields of the container definition.
     #[serde(default)]
     pub options: Arc<ContainerOptions>,
-    /// What it shares with the other containers of its task.
+    /// The settings that all containers of the task share.
     #[serde(default)]
     pub task: Arc<TaskSetup>,
     /// Whether all tasks of its deployment run one image digest.
@@ -233,7 +233,7 @@ pub struct ContainerSpec {
     /// The image comes from the cluster's registry.
     #[serde(default)]
     pub is_in_registry: bool,
-    /// That digest, if it is decided.
+    /// The image digest that the deployment has pinned; empty until it is pinned.
     #[serde(default)]
     pub pinned_digest: String,
     /// What was fetched for this start.
@@ -254,7 +254,7 @@ pub struct Resolved {
     pub login: Option<RegistryLogin>,
 }
 
-/// Where the engine pulls the cluster's images. It is an address of its own on loopback, by which those images are recognized.
+/// The dedicated loopback address from which the engine pulls the cluster's images. It identifies those images by name.
 pub(crate) const REGISTRY_ADDRESS: &str = "127.0.65.70";
 
 /// A user of an image registry.
@@ -273,7 +273,7 @@ impl fmt::Debug for Resolved {
 }
 
 impl NetworkMode {
-    /// ECS's word for it.
+    /// The mode's name in ECS.
     pub(crate) fn as_str(&self) -> &'static str {
         match self {
             Self::Bridge => "bridge",
@@ -294,7 +294,7 @@ pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 impl ContainerSpec {
-    /// The environment a container gets: what is ours to tell it, and over that what its task definition says.
+    /// The container's complete environment. The task definition overrides Quorate's variables, and resolved values override both.
     pub(crate) fn full_environment(&self) -> BTreeMap<String, String> {
         let tag = &self.tag;
         let fencing = tag.fencing.to_string();
@@ -313,55 +313,55 @@ impl ContainerSpec {
     }
 }
 
-/// A container as a runtime shows it.
+/// One container in a runtime's listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sighting {
-    /// What it carries.
+pub struct ListedContainer {
+    /// The metadata stored with the container.
     pub tag: Tag,
-    /// The runtime's name for it.
+    /// The runtime's id for the container.
     pub runtime_id: String,
-    /// What it is doing.
-    pub state: Seen,
-    /// How well it is; absent where nothing is checked.
+    /// The container's state.
+    pub state: ListedState,
+    /// The container's health; `None` without a health check.
     pub health: Option<Health>,
 }
 
-/// What a seen container is doing.
+/// The state of a listed container.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
-    /// Made, and not started: an agent died in between.
+pub enum ListedState {
+    /// Created but not started, because an agent died between the two steps.
     Created,
-    /// It runs.
+    /// The container is running.
     Running,
-    /// It ended.
+    /// The container has exited.
     Exited(Exit),
 }
 
 /// How a container ended; set once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
-    /// Absent where it cannot be known.
+    /// The exit code, if it is known.
     pub code: Option<i32>,
     /// ECS's form, `SomethingError: text`; empty if there is nothing to say beyond the code.
     pub reason: String,
-    /// It never ran.
+    /// The container never ran.
     pub never_started: bool,
     /// When it started, in Unix milliseconds; absent where that is not known.
     #[serde(default)]
     pub started_ms: Option<i64>,
-    /// Unix milliseconds.
+    /// When the container exited, in Unix milliseconds.
     pub at_ms: i64,
-    /// What it printed last, where it did not end with 0. (Records of older agents have none.)
+    /// The end of the container's output, if the exit code is not 0. Absent in records of older agents.
     #[serde(default)]
     pub last_output: String,
 }
 
-/// What a successful start tells.
+/// The result of a successful container start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Started {
     /// The runtime's name for the container.
     pub runtime_id: String,
-    /// What its image hashes to; empty if the runtime knows no such thing.
+    /// The image's digest; empty if the runtime has no digests.
     pub image_digest: String,
     /// Unix milliseconds at which a pull began and ended; absent if the image was there.
     pub pull_ms: Option<(i64, i64)>,
@@ -376,23 +376,23 @@ pub enum StopSignal {
     Kill,
 }
 
-/// A runtime did not do what it was asked.
+/// A runtime operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
     /// The Docker engine refused or was not reached.
-    #[error("{doing}: {message}")]
+    #[error("cannot {doing}: {message}")]
     Docker {
-        /// What was asked of it.
+        /// The operation that failed, as a verb phrase that follows "cannot".
         doing: &'static str,
-        /// What the engine said.
+        /// The engine's error message.
         message: String,
     },
-    /// The system refused a file, a process or a cgroup.
-    #[error("{doing}")]
+    /// An operation on a file, a process or a cgroup failed.
+    #[error("cannot {doing}")]
     System {
-        /// What was tried.
+        /// The operation that failed, as a verb phrase that follows "cannot".
         doing: String,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
 }
@@ -400,9 +400,9 @@ pub enum RuntimeError {
 /// Why a container did not start; the text becomes the container's `reason`, in ECS's words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartError {
-    /// There is no such image, or no way to it.
+    /// The image does not exist or cannot be downloaded.
     CannotPull(String),
-    /// The runtime did not make a container of it.
+    /// The runtime could not create the container.
     CannotCreate(String),
     /// The container was made, and did not start.
     CannotStart(String),
@@ -431,3 +431,7 @@ pub type Archive = futures::future::BoxFuture<
     'static,
     Result<futures::stream::BoxStream<'static, std::io::Result<bytes::Bytes>>, String>,
 >;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{ListedContainer as Sighting, ListedState as Seen};

@@ -126,7 +126,7 @@ ecs_structs! {
     Firelens { router: String, configuration: FirelensConfiguration, outputs: BTreeMap<String, LogConfiguration>, }
 }
 
-/// What a container waits for in another.
+/// The state of a dependency that a container waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Condition {
@@ -179,7 +179,7 @@ impl ContainerOptions {
 pub(crate) const STICKY_LABEL: &str = "quorate.sticky";
 
 impl Volume {
-    /// The image that fills it when it is new.
+    /// The image that provides the initial content of a new volume.
     pub(crate) fn seed(&self) -> Option<&String> {
         self.docker_volume_configuration
             .as_ref()?
@@ -201,7 +201,7 @@ impl Volume {
 }
 
 impl SystemControl {
-    /// Whether it belongs to the network namespace; the others that Docker allows belong to the IPC namespace.
+    /// Whether this sysctl belongs to the network namespace. All other sysctls that Docker allows belong to the IPC namespace.
     pub(crate) fn is_of_network(&self) -> bool {
         self.namespace.starts_with("net.")
     }

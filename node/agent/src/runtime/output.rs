@@ -1,4 +1,4 @@
-//! What a container printed last, kept where it failed: enough to see why without going to its machine.
+//! Extracts the last output of a failed container, so that users can see why it failed without logging in to its machine.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -6,27 +6,27 @@ use std::path::Path;
 
 use super::Exit;
 
-/// Lines that are kept.
-pub(super) const LINES_MOST: usize = 20;
-/// Bytes that are kept: they travel through the log of the control plane and stay with the stopped task.
-pub(super) const BYTES_MOST: usize = 1024;
+/// The maximum number of lines to keep.
+pub(super) const LINES_MAX: usize = 20;
+/// The maximum number of bytes to keep. They go through the Raft log and are stored with the stopped task.
+pub(super) const BYTES_MAX: usize = 1024;
 
-/// Whether its output may say what its exit does not: it ran, and did not end with 0.
+/// Whether to keep the output: the container ran and did not exit with code 0.
 pub(super) fn is_wanted(exit: &Exit) -> bool {
     !exit.never_started && exit.code != Some(0)
 }
 
-/// The last lines of what was printed; of a first line that is too long, its end.
+/// The last lines of `printed`. The first of them is cut at its start if the byte limit requires it.
 pub(super) fn tail(printed: &[u8]) -> String {
     let text = String::from_utf8_lossy(printed);
     let lines: Vec<&str> = text.trim_end().lines().collect();
-    let kept = lines[lines.len().saturating_sub(LINES_MOST)..].join("\n");
-    let too_many = kept.len().saturating_sub(BYTES_MOST);
+    let kept = lines[lines.len().saturating_sub(LINES_MAX)..].join("\n");
+    let too_many = kept.len().saturating_sub(BYTES_MAX);
     let start = (too_many..=kept.len()).find(|place| kept.is_char_boundary(*place));
     kept[start.unwrap_or_default()..].to_owned()
 }
 
-/// The end of two streams that were written apart: of the errors as much as is kept, before them what room is left of the output.
+/// The tail of stdout followed by stderr. Stderr has priority, and stdout fills the remaining room.
 pub(super) fn tail_of_files(stdout: &Path, stderr: &Path) -> io::Result<String> {
     let errors = end_of(stderr)?;
     let mut printed = end_of(stdout)?;
@@ -39,9 +39,9 @@ pub(super) fn tail_of_files(stdout: &Path, stderr: &Path) -> io::Result<String> 
 fn end_of(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(BYTES_MOST as u64)))?;
+    file.seek(SeekFrom::Start(length.saturating_sub(BYTES_MAX as u64)))?;
     let mut end = Vec::new();
-    file.take(BYTES_MOST as u64).read_to_end(&mut end)?;
+    file.take(BYTES_MAX as u64).read_to_end(&mut end)?;
     Ok(end)
 }
 
@@ -57,8 +57,8 @@ mod tests {
         assert_eq!(tail(b"one\ntwo\n\n"), "one\ntwo");
         let many: String = (0..100).map(|line| format!("{line}\n")).collect();
         assert!(tail(many.as_bytes()).starts_with("80\n81\n"));
-        let long = "\u{e9}".repeat(BYTES_MOST);
-        assert_eq!(tail(long.as_bytes()), "\u{e9}".repeat(BYTES_MOST / 2));
+        let long = "\u{e9}".repeat(BYTES_MAX);
+        assert_eq!(tail(long.as_bytes()), "\u{e9}".repeat(BYTES_MAX / 2));
         assert_eq!(tail(b"\xff\xfe").chars().count(), 2, "never refused");
     }
 

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 const FRAME_BYTES: usize = 32 << 10;
-/// What a terminal takes for the end of input.
+/// The end-of-input character of a terminal.
 const CONTROL_D: &[u8] = b"\x04";
 /// After a command has exited, its children may keep its output open. Reading ends after waiting this long in total.
 const DRAIN_WAIT: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ pub(crate) struct SessionIo {
     pub(crate) output: Output,
 }
 
-/// Shared, so that the stream stays open until the session's last frame has been delivered.
+/// The frames from the client. The stream is shared, so that it stays open until the session's last frame has been delivered.
 pub(crate) struct Input(pub(crate) tokio::sync::OwnedMutexGuard<Streaming<SessionFrame>>);
 
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub(crate) struct Output {
 }
 
 impl Input {
-    /// Returns when the client has left. Input that the command does not take is dropped.
+    /// Copies the client's input to `writer` until the client disconnects. Input that the command does not accept is dropped.
     pub(crate) async fn copy_to<F: Future<Output = ()>>(
         mut self,
         writer: impl AsyncWrite + Unpin,
@@ -72,7 +72,7 @@ impl Input {
 }
 
 impl Output {
-    /// Waits while the client is behind.
+    /// Sends a frame. Waits if the client is slow (backpressure).
     pub(crate) async fn send(&self, body: Body) {
         let _ = self.frames.send(SessionFrame { body: Some(body) }).await;
     }

@@ -1,5 +1,5 @@
-//! Finds a node that answers. A slow attempt is never abandoned for a new one: the attempts run side by side, and the first to succeed wins.
-//! So a dead node on a LAN costs a second, and a slow line gets all the time that it needs.
+//! Finds a node that responds. Connection attempts are staggered and run concurrently, and the first to succeed wins. A dead node
+//! on a LAN therefore costs one second, while a slow link gets all the time that it needs.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use tracing::debug;
 use super::{back_off, warn_no_node};
 use crate::connect::{Connect, Wire};
 
-/// A live node on a LAN accepts a connection well within this.
+/// The delay before the next node is tried. A live node on a LAN accepts a connection well within this time.
 const NEXT_NODE_AFTER: Duration = Duration::from_secs(1);
 /// How much earlier a quiet node is asked for a new connection than the other nodes are.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// A clone must find the original's nodes before it finds its own copy of one.
+/// The delay before the local node is tried. A cloned machine must find the original nodes before its own copy of a node.
 const LOCAL_NODE_AFTER: Duration = Duration::from_secs(5);
 
 /// A connection on which the agent can register.
@@ -28,20 +28,20 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// An estimate: TCP, TLS and the certificate have taken one round trip each.
+    /// Estimates the round-trip time. TCP, TLS and the certificate request have taken one round trip each.
     pub(super) fn round_trip(&self) -> Duration {
-        (self.took / 3).min(super::line::ROUND_TRIP_MAX)
+        (self.took / 3).min(super::timing::ROUND_TRIP_MAX)
     }
 }
 
 #[derive(Clone)]
 pub(super) struct Dialer {
     pub(super) connect: Connect,
-    /// In the order in which they are tried.
+    /// The nodes' addresses, in the order in which they are tried.
     pub(super) addresses: VecDeque<String>,
-    /// A node on this machine, by loopback. When the machine gets a new address, no other node may be there to tell it.
+    /// The loopback address of a node on this machine. If the machine's address changes, no other node may exist to announce the new address.
     pub(super) local_node: Option<String>,
-    /// Above zero in a large fleet, whose nodes are slow while a dead node's agents arrive.
+    /// The maximum random reconnect delay. It is nonzero in a large fleet, where a dead node's agents would overload the other nodes.
     pub(super) spread: Duration,
 }
 
@@ -71,7 +71,7 @@ impl Dialer {
                     }
                     debug!(node = %address, why = status.message(), "cannot connect");
                     self.addresses.push_back(address);
-                    // An attempt that took long has paused enough.
+                    // The time that the attempt took counts toward the backoff.
                     next_at = Instant::now() + back_off(failures, count).saturating_sub(took);
                 }
                 () = sleep_until(next_at) => {
@@ -87,7 +87,7 @@ impl Dialer {
         }
     }
 
-    /// Replaces the connection to the first address, whose node has become quiet. The caller drops this future when that node speaks again.
+    /// Replaces the connection to the first address, whose node has stopped responding. The caller drops this future if the node recovers.
     ///
     /// A node that still accepts connections is only busy, and is left no sooner than `silent_at`.
     pub(super) async fn replace_quiet(mut self, silent_at: Instant) -> Result<Opened, Status> {

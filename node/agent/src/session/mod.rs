@@ -1,9 +1,11 @@
-//! The conversation with the control plane: find a node, register, listen and speak, and when the node dies, closes or falls
-//! silent, go to another. It carries words; what they mean for tasks is the agent's affair.
+//! The agent's session with the control plane. It finds a node, registers and exchanges messages. When the node fails, closes the
+//! stream or stops responding, it moves to another node. Messages about tasks are passed on to the agent's loop.
+//!
+//! A *duplicate* is an agent whose identity belongs to another agent, usually because its machine was cloned.
 
 mod dialer;
-mod line;
 mod stream;
+mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
-use quorate_proto::agent::from_agent::Body as Say;
-use quorate_proto::agent::to_agent::Body as Hear;
+use quorate_proto::agent::from_agent::Body as Outbound;
+use quorate_proto::agent::to_agent::Body as Inbound;
 use quorate_proto::{REMOVED_FROM_CLUSTER, agent as wire};
 use quorate_resources::backoff::Backoff;
 use tokio::sync::{mpsc, watch};
@@ -38,36 +40,36 @@ use crate::own_address::OwnAddress;
 use crate::runtime::{Port, TaskId};
 use crate::stored::Stored;
 
-/// What a duplicate is to do. `quorate doctor` says it too.
+/// The advice for the operator of a duplicate agent. `quorate doctor` prints it too.
 pub(crate) const DUPLICATE_ADVICE: &str = "to join as a new machine, run `quorate token create` with an administrator's key, and run the printed line on this machine";
 /// The pause before a contested claim is tried again.
 const CONTESTED_PAUSE: Duration = Duration::from_secs(1);
-/// How often a duplicate calls, so that `status` shows it.
+/// How often a duplicate contacts a node, so that `status` shows it.
 const DUPLICATE_PAUSE: Duration = Duration::from_secs(10);
-/// Registering is a replicated write: an election may lie in between, more than one should not.
+/// The timeout for a registration. It is a replicated write, so this allows for one election.
 const WELCOME_WAIT: Duration = Duration::from_secs(5);
-/// Heartbeats and silence, where a Welcome gives none.
+/// The default heartbeat interval and silence timeout, used if the node's `Welcome` has none.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(3);
-/// Waiting after a round of nodes that all failed: grows to this, short enough to be back within seconds of a repair.
+/// The backoff after all nodes have failed. Its cap lets the agent reconnect within seconds of a repair.
 const BACKOFF: Backoff = Backoff::new(100, 2_000);
 /// The pauses of one round add up to no more than this, however many of the known addresses are dead.
-const ROUND_MOST: Duration = Duration::from_secs(6);
-/// A conversation shorter than this counts as none, or a node that accepts and closes would be called without a pause.
-const BRIEF: Duration = Duration::from_secs(1);
-/// A registration this agent gave up may be committed late and supersede the next one; it can linger no longer than this.
-const ECHO_OF_ONESELF: Duration = Duration::from_secs(30);
-/// What one word of a node may have: a node of the first release sends the full set in one message.
-const WORD_BYTES: usize = 64 << 20;
-/// Words on their way to the stream: all reports that may be under way, the heartbeats of a silence, and requests.
+const ROUND_MAX: Duration = Duration::from_secs(6);
+/// A shorter session counts as a failure. Otherwise a node that accepts and closes at once would be retried without backoff.
+const SESSION_MIN: Duration = Duration::from_secs(1);
+/// How long after this agent has abandoned a registration it may still be committed, and supersede the agent's next registration.
+const LATE_COMMIT_WINDOW: Duration = Duration::from_secs(30);
+/// The size limit for a message from a node. A node of the first release sends the full set in one message.
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// Capacity of the outgoing queue: all reports in flight, the heartbeats of one silence timeout, and requests.
 const OUTBOX: usize = 32;
 /// Requests leave this much of the outbox to reports and heartbeats.
 const OUTBOX_RESERVED: usize = 16;
 
-/// What the agent hears from its session.
+/// An event that the session passes to the agent's loop.
 #[derive(Debug)]
-pub(crate) enum Heard {
-    /// Accepted by a node. `all_ids` are the present instance id and those this agent gave up.
+pub(crate) enum SessionEvent {
+    /// A node has accepted the registration. `all_ids` holds the current and the former instance ids.
     Welcome {
         session: u64,
         instance_id: String,
@@ -79,15 +81,15 @@ pub(crate) enum Heard {
     Ack(u64),
     /// A leader is there, and has yet to decide whether this agent is a clone.
     Contested,
-    /// Another agent keeps the instance.
+    /// The instance belongs to another agent.
     Duplicate(Duplicate),
-    /// The stream ended; nothing said in it will be acknowledged any more.
-    Parted,
+    /// The stream has ended. Its outstanding reports will not be acknowledged.
+    Disconnected,
 }
 
-/// A report, and the conversation in which its number means something.
+/// A report, with the number of the session in which its sequence number is valid.
 #[derive(Debug)]
-pub(crate) struct Numbered {
+pub(crate) struct SessionReport {
     pub(crate) session: u64,
     pub(crate) report: wire::Report,
 }
@@ -100,8 +102,8 @@ pub(crate) struct Session {
     pub(crate) connect: Connect,
     /// Ports held by containers of this agent, task by task. They are not to be registered as taken by others.
     pub(crate) own_ports: watch::Receiver<BTreeMap<TaskId, Vec<Port>>>,
-    pub(crate) reports: mpsc::Receiver<Numbered>,
-    pub(crate) heard: mpsc::Sender<Heard>,
+    pub(crate) reports: mpsc::Receiver<SessionReport>,
+    pub(crate) events: mpsc::Sender<SessionEvent>,
     /// Set while the runtime does not answer. Every heartbeat carries it.
     pub(crate) runtime_error: watch::Receiver<Option<String>>,
     pub(crate) requests: mpsc::Receiver<Pending>,
@@ -117,17 +119,17 @@ pub(crate) struct Session {
     pub(crate) own_address: OwnAddress,
     /// The Docker engine is on another machine, so a clone of this machine uses the same engine.
     pub(crate) has_remote_engine: bool,
-    /// The agent has joined with a token, so TLS tells it whether a node is of its cluster.
+    /// The agent has joined with a token, so TLS verifies that a node belongs to its cluster.
     pub(crate) has_key: bool,
 }
 
-/// How a conversation ended.
+/// Why a session ended.
 enum End {
-    /// It had been accepted, so the next node is tried without waiting.
-    Parted(String),
-    /// It came to nothing.
+    /// The stream ended after the node had accepted the agent, so the next node is tried without waiting.
+    Disconnected(String),
+    /// The registration failed.
     Failed(String),
-    /// Its node fell silent, and this connection was opened meanwhile.
+    /// The node stopped responding, and this replacement connection is ready.
     Moved(Opened),
     Contested(String),
     Duplicate(wire::Refused),
@@ -137,23 +139,23 @@ enum End {
 }
 
 impl Session {
-    /// Talks until told to stop, or until the control plane refuses this agent for good.
+    /// Runs until `shutdown`, or until the control plane permanently rejects this agent.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) -> Result<(), AgentError> {
-        let talking = async {
+        let sessions = async {
             let duplicate = match self.identity.duplicate() {
                 Some(known) => known,
-                None => self.talk().await?,
+                None => self.run_sessions().await?,
             };
             self.stand_by(duplicate).await
         };
         shutdown
-            .run_until_cancelled(Box::pin(talking))
+            .run_until_cancelled(Box::pin(sessions))
             .await
             .unwrap_or(Ok(()))
     }
 
-    /// Has one session after another. Returns if this agent turns out to be a duplicate.
-    async fn talk(&mut self) -> Result<Duplicate, AgentError> {
+    /// Runs one session after another. Returns if this agent turns out to be a duplicate.
+    async fn run_sessions(&mut self) -> Result<Duplicate, AgentError> {
         let mut failures = 0;
         let mut number = 0;
         let mut abandoned_at: Option<Instant> = None;
@@ -172,26 +174,27 @@ impl Session {
             self.addresses.select(&address);
             number += 1;
             let began = Instant::now();
-            let end = self.converse(opened, number).await;
-            // A dropped receiver means that the agent is ending.
-            let _ = self.heard.send(Heard::Parted).await;
-            // One echo of a registration given up is forgiven, and no second: then there really is another agent.
-            let may_be_echo = abandoned_at.is_some_and(|at| at.elapsed() < ECHO_OF_ONESELF);
+            let end = self.run_session(opened, number).await;
+            // A dropped receiver means that the agent is shutting down.
+            let _ = self.events.send(SessionEvent::Disconnected).await;
+            // The agent's own abandoned registration may supersede it once. A second time means that another agent exists.
+            let may_be_own_registration =
+                abandoned_at.is_some_and(|at| at.elapsed() < LATE_COMMIT_WINDOW);
             abandoned_at = (!matches!(end, End::Superseded(_))).then(Instant::now);
             match end {
                 End::Fatal(error) => return Err(error),
                 End::Duplicate(refused) => return Ok(self.become_duplicate(&refused)),
 
-                End::Superseded(_) if may_be_echo => failures += 1,
+                End::Superseded(_) if may_be_own_registration => failures += 1,
                 End::Superseded(text) => return Err(AgentError::Superseded(text)),
                 End::Contested(why) => {
                     info!(%why, "waiting to register");
-                    let _ = self.heard.send(Heard::Contested).await;
+                    let _ = self.events.send(SessionEvent::Contested).await;
                     sleep(CONTESTED_PAUSE).await;
                     continue;
                 }
                 End::Moved(opened) => {
-                    info!(node = %address, why = "it fell silent", "left node");
+                    info!(node = %address, why = "the node stopped responding", "disconnected from the node");
                     next = Some(opened);
                     failures = 0;
                     continue;
@@ -200,9 +203,9 @@ impl Session {
                     warn!(%text, "this instance was deregistered");
                     self.identity.renew()?;
                 }
-                End::Parted(why) => {
-                    info!(node = %address, %why, "left node");
-                    failures = if began.elapsed() < BRIEF {
+                End::Disconnected(why) => {
+                    info!(node = %address, %why, "disconnected from the node");
+                    failures = if began.elapsed() < SESSION_MIN {
                         failures + 1
                     } else {
                         0
@@ -213,12 +216,12 @@ impl Session {
                     if failures == self.addresses.len() {
                         warn_no_node(&address, &why);
                     }
-                    debug!(node = %address, %why, "node did not take this agent");
+                    debug!(node = %address, %why, "the node did not accept this agent");
                 }
             }
             self.addresses.advance();
-            // An attempt that a node refused at once was no load, and two delays in a row could cost this instance its tasks.
-            has_waited = !has_waited || began.elapsed() >= BRIEF;
+            // Skip a second random delay after a quick refusal. It caused no load, and two delays could make this instance lose its tasks.
+            has_waited = !has_waited || began.elapsed() >= SESSION_MIN;
             let spread = clock::up_to(self.reconnect_spread * u32::from(has_waited));
             sleep(back_off(failures, self.addresses.len()) + spread).await;
         }
@@ -241,7 +244,7 @@ impl Session {
             instance = self.identity.instance_id(),
             "another agent has this identity, as after cloning a machine, so this agent runs nothing; {DUPLICATE_ADVICE}"
         );
-        let _ = self.heard.send(Heard::Duplicate(duplicate)).await;
+        let _ = self.events.send(SessionEvent::Duplicate(duplicate)).await;
         if duplicate == Duplicate::OnOwnMachine {
             self.leave_network();
         }
@@ -250,8 +253,8 @@ impl Session {
             .for_each(|it| drop(it.send_replace(None)));
         loop {
             if let Ok(opened) = self.dialer().dial().await {
-                let (say, outbox) = mpsc::channel(OUTBOX);
-                let _ = self.register(opened, &say, outbox).await;
+                let (sender, outbox) = mpsc::channel(OUTBOX);
+                let _ = self.register(opened, &sender, outbox).await;
             }
             self.addresses.advance();
             sleep(DUPLICATE_PAUSE).await;
@@ -263,7 +266,8 @@ impl Session {
         self.network.iter().for_each(|it| it.registered("", false));
     }
 
-    /// A restored cluster may know this agent's key by an instance of long ago, whose removal says nothing about the tasks here.
+    /// Converts a node's rejection into an error. It counts as a removal only if it names the current instance, because a
+    /// restored cluster may associate this agent's key with an old instance that was removed.
     fn denied(&self, status: &Status) -> AgentError {
         let text = status.message().to_owned();
         if self
@@ -297,7 +301,7 @@ impl Session {
             .refresh(&mut self.host, &self.addresses.in_order())
     }
 
-    /// Takes the members that a node named.
+    /// Records the member addresses that a node has sent.
     fn learn(&mut self, nodes: Option<&wire::Nodes>, cluster: &str) {
         let Some(nodes) = nodes.filter(|nodes| !nodes.addresses.is_empty()) else {
             return;
@@ -320,15 +324,15 @@ impl Session {
             .identity
             .remember(configured, &nodes.addresses, cluster)
         {
-            warn!(%error, "where the nodes are is not kept; after a restart this agent asks those in its settings");
+            warn!(%error, "cannot store the nodes' addresses; after a restart this agent will use the addresses in its settings");
         }
     }
 
-    async fn converse(&mut self, opened: Opened, session: u64) -> End {
+    async fn run_session(&mut self, opened: Opened, session: u64) -> End {
         let address = opened.address.clone();
         let round_trip = opened.round_trip();
-        let (say, outbox) = mpsc::channel(OUTBOX);
-        let (welcome, mut inbound) = match self.register(opened, &say, outbox).await {
+        let (sender, outbox) = mpsc::channel(OUTBOX);
+        let (welcome, mut inbound) = match self.register(opened, &sender, outbox).await {
             Ok(accepted) => accepted,
             Err(end) => return end,
         };
@@ -338,7 +342,7 @@ impl Session {
             .iter()
             .any(|old| old.cluster_id == welcome.raft_cluster_id)
         {
-            return End::Failed("its cluster was replaced by a recovery".to_owned());
+            return End::Failed("the node's cluster was replaced by a recovery".to_owned());
         }
         let stored = self.identity.note_superseded(&welcome.superseded);
         let is_new = match stored.and_then(|()| self.identity.take(&welcome.instance_id)) {
@@ -370,24 +374,24 @@ impl Session {
             self.inspection.take_orders(welcome.volume_orders.clone());
         }
         let instance_id = welcome.instance_id.clone();
-        let first = Heard::Welcome {
+        let first = SessionEvent::Welcome {
             session,
             instance_id,
             all_ids: self.identity.all(),
             is_new,
         };
-        if self.heard.send(first).await.is_err() {
-            return End::Parted("the agent is ending".to_owned());
+        if self.events.send(first).await.is_err() {
+            return End::Disconnected("the agent is shutting down".to_owned());
         }
         self.stored.set_cluster_time_ms(welcome.cluster_time_ms);
-        self.listen(session, &welcome, round_trip, &say, &mut inbound)
+        self.listen(session, &welcome, round_trip, &sender, &mut inbound)
             .await
     }
 
     async fn register(
         &mut self,
         opened: Opened,
-        say: &mpsc::Sender<wire::FromAgent>,
+        sender: &mpsc::Sender<wire::FromAgent>,
         outbox: mpsc::Receiver<wire::FromAgent>,
     ) -> Result<(wire::Welcome, Streaming<wire::ToAgent>), End> {
         let failed =
@@ -397,11 +401,12 @@ impl Session {
             .map_err(|why| failed("task-network is required", &why))?;
         let limit = WELCOME_WAIT + 4 * opened.round_trip();
         let Opened { address, wire, .. } = opened;
-        say.try_send(from_agent(Say::Register(register)))
+        sender
+            .try_send(from_agent(Outbound::Register(register)))
             .expect("the outbox is new and has room");
         let opened = async {
             let mut inbound = AgentGatewayClient::new(wire)
-                .max_decoding_message_size(WORD_BYTES)
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .session(ReceiverStream::new(outbox))
                 .await?
                 .into_inner();
@@ -410,24 +415,24 @@ impl Session {
         };
         let (first, inbound) = match timeout(limit, opened).await {
             Ok(Ok(opened)) => opened,
-            Ok(Err(status)) => return Err(failed("register", &status.message())),
+            Ok(Err(status)) => return Err(failed("cannot register", &status.message())),
             Err(_) => {
                 let why = format!(
                     "no answer from {address} within {limit:.0?}; check that this is the peer port of a node (6571 by default), not its API port"
                 );
-                return Err(failed("register", &why));
+                return Err(failed("cannot register", &why));
             }
         };
         match first.and_then(|message| message.body) {
-            Some(Hear::Welcome(welcome)) => Ok((welcome, inbound)),
-            Some(Hear::Refused(refused)) => Err(refusal(refused)),
+            Some(Inbound::Welcome(welcome)) => Ok((welcome, inbound)),
+            Some(Inbound::Refused(refused)) => Err(refusal(refused)),
             _ => Err(End::Failed(
                 "the node did not answer the registration".to_owned(),
             )),
         }
     }
 
-    /// Fails if the task network is required and the machine has no address for it yet.
+    /// Builds the registration. Fails if the task network is required and the machine has no address for it yet.
     fn registration(&mut self, round_trip: Duration) -> Result<wire::Register, &'static str> {
         self.refresh_address();
         let mut attributes = self.host.attributes();
@@ -474,7 +479,7 @@ impl Session {
             tags: Vec::new(),
             version: Some(self.host.version()),
             hostname: self.host.hostname.clone(),
-            // Without a wish the choice is the control plane's.
+            // Zero lets the control plane choose the range.
             dynamic_port_first: ports.map_or(0, |range| range.first().into()),
             dynamic_port_last: ports.map_or(0, |range| range.last().into()),
             accepts_pieces: true,
@@ -485,7 +490,7 @@ impl Session {
     }
 }
 
-fn from_agent(body: Say) -> wire::FromAgent {
+fn from_agent(body: Outbound) -> wire::FromAgent {
     wire::FromAgent { body: Some(body) }
 }
 
@@ -516,7 +521,8 @@ fn millis_or(millis: u64, default: Duration) -> Duration {
     }
 }
 
-/// Nodes ask for slower heartbeats in a larger fleet. There, a dead node's agents would otherwise all arrive at once and time out.
+/// The maximum random reconnect delay, which keeps a dead node's agents from all arriving at once and timing out. The heartbeat
+/// interval stands in for the fleet size, because nodes ask for slower heartbeats in a larger fleet.
 fn reconnect_spread(heartbeat: Duration) -> Duration {
     Duration::from_secs(match heartbeat.as_secs() {
         0 | 1 => 0,
@@ -525,9 +531,9 @@ fn reconnect_spread(heartbeat: Duration) -> Duration {
     })
 }
 
-/// No wait while there is a node untried (but never in step with other agents), then longer from round to round.
+/// The jittered pause before the next attempt. It is minimal until every node has been tried, and then grows with each round.
 fn back_off(failures: usize, nodes: usize) -> Duration {
     let span = BACKOFF.pause((failures / nodes.max(1)) as u64);
-    let share = ROUND_MOST / u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
+    let share = ROUND_MAX / u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
     clock::jittered(span.min(share))
 }

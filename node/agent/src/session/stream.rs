@@ -10,21 +10,21 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tonic::Streaming;
 
-use super::line::Line;
+use super::timing::SessionTiming;
 use super::{
-    End, Hear, Heard, Numbered, OUTBOX_RESERVED, Say, Session, WELCOME_WAIT, as_ms, from_agent,
-    reconnect_spread, refusal,
+    End, Inbound, OUTBOX_RESERVED, Outbound, Session, SessionEvent, SessionReport, WELCOME_WAIT,
+    as_ms, from_agent, reconnect_spread, refusal,
 };
 use crate::node_client::Pending;
 
-/// What one stream has carried that is not complete yet.
+/// The state of one stream: partly received messages and outstanding requests.
 #[derive(Default)]
 struct InFlight {
-    /// Absent before the node's first heartbeat.
+    /// The volume job steps that the node requests; `None` before its first heartbeat.
     volume_steps: Option<Vec<wire::VolumeStep>>,
-    /// Of the node at the other end.
+    /// The Raft cluster id of the connected node.
     raft_cluster_id: String,
-    owed: Owed,
+    acks: PendingAcks,
     /// The pieces of a full set.
     assignments: Vec<wire::Assignment>,
     /// The pieces of an update of the endpoint table.
@@ -32,17 +32,18 @@ struct InFlight {
     /// The last assignment that carried its definition.
     previous: wire::Assignment,
     last_request: u64,
-    /// The rival claims that the next heartbeat answers.
+    /// The ids of other agents' claims on this instance. The next heartbeat responds to them.
     challenges: Vec<String>,
-    /// The run that the last heartbeat asked for.
+    /// The hook run that the node's last heartbeat requested.
     hook: Option<wire::HookRequest>,
     responses: BTreeMap<u64, oneshot::Sender<wire::Response>>,
 }
 
 impl InFlight {
-    /// Restores definitions that were sent only once. Receiving assignments is progress, and acknowledgements may be queued after them.
+    /// Expands assignments that reuse the previous definition. Also resets the acknowledgement timer, because acknowledgements
+    /// may be queued after the assignments.
     fn receive(&mut self, assignments: &mut [wire::Assignment]) {
-        self.owed.since = Some(Instant::now());
+        self.acks.since = Some(Instant::now());
         for assignment in assignments {
             if assignment.repeats_previous {
                 assignment.expand(&self.previous);
@@ -69,76 +70,78 @@ impl Session {
         session: u64,
         welcome: &wire::Welcome,
         round_trip: Duration,
-        say: &mpsc::Sender<wire::FromAgent>,
+        sender: &mpsc::Sender<wire::FromAgent>,
         inbound: &mut Streaming<wire::ToAgent>,
     ) -> End {
-        let mut line = Line::new(welcome, round_trip);
+        let mut timing = SessionTiming::new(welcome, round_trip);
         let mut stream = InFlight {
             raft_cluster_id: welcome.raft_cluster_id.clone(),
             ..InFlight::default()
         };
-        // The session is kept until its replacement has connected, because on a bad line no other node is any better.
+        // Keep the session until its replacement has connected, because on a bad link no other node is any better.
         let mut replacement = Fuse::terminated();
         loop {
-            let word = tokio::select! {
+            let received = tokio::select! {
                 message = inbound.message() => match message {
                     Ok(Some(message)) => message,
-                    Ok(None) => return End::Parted("it closed the stream".to_owned()),
-                    Err(status) => return End::Parted(status.message().to_owned()),
+                    Ok(None) => return End::Disconnected("the node closed the stream".to_owned()),
+                    Err(status) => return End::Disconnected(status.message().to_owned()),
                 },
-                numbered = self.reports.recv(), if say.capacity() > 0 => {
-                    let Some(Numbered { session: of, report }) = numbered else { return End::Parted("the agent is ending".to_owned()) };
+                numbered = self.reports.recv(), if sender.capacity() > 0 => {
+                    let Some(SessionReport { session: of, report }) = numbered else { return End::Disconnected("the agent is shutting down".to_owned()) };
                     if of == session {
-                        stream.owed.report(report.seq);
-                        let _ = say.try_send(from_agent(Say::Report(report)));
+                        stream.acks.report(report.seq);
+                        let _ = sender.try_send(from_agent(Outbound::Report(report)));
                     }
                     continue;
                 }
-                Some(pending) = self.requests.recv(), if say.capacity() > OUTBOX_RESERVED => {
-                    let _ = say.try_send(from_agent(Say::Request(stream.register(pending))));
+                Some(pending) = self.requests.recv(), if sender.capacity() > OUTBOX_RESERVED => {
+                    let _ = sender.try_send(from_agent(Outbound::Request(stream.register(pending))));
                     continue;
                 }
-                () = sleep_until(line.quiet_at()), if replacement.is_terminated() => {
-                    replacement = self.dialer().replace_quiet(line.silent_at()).boxed().fuse();
+                () = sleep_until(timing.quiet_at()), if replacement.is_terminated() => {
+                    replacement = self.dialer().replace_quiet(timing.silent_at()).boxed().fuse();
                     continue;
                 }
                 opened = &mut replacement => return opened.map_or_else(|status| End::Fatal(self.denied(&status)), End::Moved),
-                _ = line.beat.tick() => {
+                _ = timing.beat.tick() => {
                     if self.refresh_address() {
-                        return End::Parted("this machine's address has changed".to_owned());
+                        return End::Disconnected("this machine's address has changed".to_owned());
                     }
-                    let _ = say.try_send(from_agent(Say::Heartbeat(self.heartbeat(&line, &mut stream))));
+                    let _ = sender.try_send(from_agent(Outbound::Heartbeat(self.heartbeat(&timing, &mut stream))));
                     continue;
                 }
             };
-            line.heard_at = Instant::now();
+            timing.received_at = Instant::now();
             replacement = Fuse::terminated();
-            match &word.body {
-                Some(Hear::Heartbeat(reply)) => {
-                    let sent_at = line.take_reply(reply);
-                    self.reconnect_spread = reconnect_spread(line.beat.period());
+            match &received.body {
+                Some(Inbound::Heartbeat(reply)) => {
+                    let sent_at = timing.record_reply(reply);
+                    self.reconnect_spread = reconnect_spread(timing.beat.period());
                     if stream
-                        .owed
-                        .is_stuck(sent_at, line.silence.max(WELCOME_WAIT))
+                        .acks
+                        .is_stuck(sent_at, timing.silence.max(WELCOME_WAIT))
                     {
-                        return End::Parted("it does not commit what it is told".to_owned());
+                        return End::Disconnected(
+                            "the node is not committing this agent's reports".to_owned(),
+                        );
                     }
                 }
-                Some(Hear::Challenge(_)) => line.beat.reset_immediately(),
+                Some(Inbound::Challenge(_)) => timing.beat.reset_immediately(),
                 _ => {}
             }
-            if let Some(end) = self.take(word, &mut stream).await {
+            if let Some(end) = self.take(received, &mut stream).await {
                 return end;
             }
         }
     }
 
-    fn heartbeat(&self, line: &Line, stream: &mut InFlight) -> wire::Heartbeat {
+    fn heartbeat(&self, timing: &SessionTiming, stream: &mut InFlight) -> wire::Heartbeat {
         let network = self.network.as_ref();
         let hook = self.hooks.as_ref().zip(stream.hook.as_ref());
         wire::Heartbeat {
-            sent_ms: as_ms(line.began.elapsed()),
-            round_trip_ms: as_ms(line.round_trip().max(line.overdue())),
+            sent_ms: as_ms(timing.began.elapsed()),
+            round_trip_ms: as_ms(timing.round_trip().max(timing.overdue())),
             challenges: std::mem::take(&mut stream.challenges),
             runtime_error: self
                 .runtime_error
@@ -178,24 +181,24 @@ impl Session {
             .unwrap_or_default()
     }
 
-    async fn take(&mut self, word: wire::ToAgent, stream: &mut InFlight) -> Option<End> {
-        let heard = match word.body {
-            Some(Hear::FullSet(mut set)) => {
+    async fn take(&mut self, received: wire::ToAgent, stream: &mut InFlight) -> Option<End> {
+        let event = match received.body {
+            Some(Inbound::FullSet(mut set)) => {
                 stream.receive(&mut set.assignments);
                 stream.assignments.append(&mut set.assignments);
                 if set.more {
                     return None;
                 }
                 set.assignments = std::mem::take(&mut stream.assignments);
-                Heard::FullSet(set)
+                SessionEvent::FullSet(set)
             }
-            Some(Hear::Delta(mut delta)) => {
+            Some(Inbound::Delta(mut delta)) => {
                 stream.receive(&mut delta.assignments);
-                Heard::Delta(delta)
+                SessionEvent::Delta(delta)
             }
-            Some(Hear::Network(mut update)) => {
-                // Acknowledgements may be queued after it, as after assignments.
-                stream.owed.since = Some(Instant::now());
+            Some(Inbound::Network(mut update)) => {
+                // Acknowledgements may be queued after the update, so reset their timer.
+                stream.acks.since = Some(Instant::now());
                 stream.table.replaces |= update.replaces;
                 stream.table.entries.append(&mut update.entries);
                 if !update.more {
@@ -204,47 +207,47 @@ impl Session {
                 }
                 return None;
             }
-            Some(Hear::Response(response)) => {
+            Some(Inbound::Response(response)) => {
                 let _ = stream.responses.remove(&response.id)?.send(response);
                 return None;
             }
-            Some(Hear::Ack(ack)) => {
-                stream.owed.acknowledge(ack.seq);
-                Heard::Ack(ack.seq)
+            Some(Inbound::Ack(ack)) => {
+                stream.acks.acknowledge(ack.seq);
+                SessionEvent::Ack(ack.seq)
             }
-            Some(Hear::Nodes(nodes)) => {
+            Some(Inbound::Nodes(nodes)) => {
                 self.learn(Some(&nodes), &stream.raft_cluster_id);
                 return None;
             }
-            Some(Hear::Refused(refused)) => return Some(refusal(refused)),
-            Some(Hear::Heartbeat(heartbeat)) => {
+            Some(Inbound::Refused(refused)) => return Some(refusal(refused)),
+            Some(Inbound::Heartbeat(heartbeat)) => {
                 self.take_heartbeat(heartbeat, stream);
                 return None;
             }
-            Some(Hear::Challenge(challenge)) => {
+            Some(Inbound::Challenge(challenge)) => {
                 stream.challenges = challenge.claim_ids;
                 return None;
             }
-            Some(Hear::Welcome(_)) | None => return None,
+            Some(Inbound::Welcome(_)) | None => return None,
         };
-        self.heard
-            .send(heard)
+        self.events
+            .send(event)
             .await
             .err()
-            .map(|_| End::Parted("the agent is ending".to_owned()))
+            .map(|_| End::Disconnected("the agent is shutting down".to_owned()))
     }
 }
 
-/// Acknowledgements that a node owes. One that cannot commit is as good as silent.
+/// Tracks unacknowledged reports. The agent leaves a node that cannot commit, as it leaves a silent node.
 #[derive(Default)]
-struct Owed {
+struct PendingAcks {
     reported: u64,
     acknowledged: u64,
-    /// When something was acknowledged last, or first owed since nothing was.
+    /// When the node last made progress, or when the current wait for an acknowledgement began.
     since: Option<Instant>,
 }
 
-impl Owed {
+impl PendingAcks {
     fn report(&mut self, seq: u64) {
         if self.acknowledged == self.reported {
             self.since = Some(Instant::now());
@@ -257,9 +260,9 @@ impl Owed {
         self.since = Some(Instant::now());
     }
 
-    /// `answered` is when the heartbeat was sent that the node has just answered, so the time on the line does not count.
-    fn is_stuck(&self, answered: Instant, patience: Duration) -> bool {
+    /// Whether an acknowledgement is overdue. `answered` is the send time of the last answered heartbeat, so network delay does not count.
+    fn is_stuck(&self, answered: Instant, limit: Duration) -> bool {
         let waits = self.acknowledged < self.reported;
-        waits && self.since.is_some_and(|since| answered > since + patience)
+        waits && self.since.is_some_and(|since| answered > since + limit)
     }
 }

@@ -1,4 +1,4 @@
-//! Carries out the steps of backups, restores and moves that heartbeats bring.
+//! Executes the steps of volume jobs (backups, restores and moves), which nodes request in their heartbeats.
 
 pub(crate) mod pause;
 mod steps;
@@ -20,10 +20,10 @@ use crate::config::Config;
 use crate::node_wire::Nodes;
 use crate::runtime::VolumeAccess;
 
-/// While a job uses the instance. Each step of a move's outage waits for two.
+/// The heartbeat interval while a job uses this instance. It is short because each step of a move's downtime waits for two heartbeats.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// Takes all steps that are wanted now, and says how they stand.
+/// Takes all currently requested steps and returns their status. New steps are started, and steps that are missing are cancelled.
 pub type VolumeRunner = Arc<dyn Fn(&[VolumeStep]) -> Vec<VolumeStepReport> + Send + Sync>;
 
 /// What all steps share.
@@ -31,11 +31,11 @@ struct Worker {
     docker: VolumeAccess,
     nodes: Arc<Nodes>,
     docker_host: String,
-    /// Holds what must outlast the agent: the paused containers, and the finished loads.
+    /// Holds the state that must survive an agent restart: the paused containers and the finished loads.
     directory: PathBuf,
-    /// Bounds memory. Urgent steps do not wait for it.
+    /// Lets one step run at a time, to bound memory. Urgent steps bypass it.
     turn: Semaphore,
-    /// By volume, with the job that it is of.
+    /// The unpublished backup state of each volume, with the id of its job.
     drafts: Mutex<BTreeMap<String, (String, Arc<Draft>)>>,
 }
 
@@ -44,13 +44,13 @@ struct Running {
     is_abandoned: bool,
     progress: Arc<Progress>,
     result: Arc<OnceLock<VolumeStepReport>>,
-    /// Never aborted: it has to resume containers, and to wait for its threads.
+    /// This task is never aborted, because it has to resume containers and wait for its threads.
     task: JoinHandle<()>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.progress.abort("the agent is ending");
+        self.progress.abort("the agent is shutting down");
     }
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn start(config: &Config, docker: VolumeAccess, nodes: Nodes) -
     let by_job = Mutex::new(BTreeMap::<String, Running>::new());
     Arc::new(move |steps| {
         let mut by_job = by_job.lock();
-        // A job's next step begins only when its last has let go of the files.
+        // A job's next step begins only after its previous step has finished using the files.
         by_job.retain(|job, running| {
             if !steps
                 .iter()

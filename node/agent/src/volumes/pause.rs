@@ -1,5 +1,5 @@
-//! Pauses containers for a limited time. A process of its own does it, which resumes them when the agent closes its input or dies. If both die,
-//! the next agent resumes them.
+//! Pauses containers for a limited time during a backup. A helper process pauses them, and resumes them when the agent closes the
+//! helper's stdin or dies. If both processes die, the next agent resumes the containers.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -16,13 +16,13 @@ use tracing::warn;
 use super::Worker;
 use crate::runtime::VolumeAccess;
 
-/// The first argument of the program that [`pause_main`] is. The others are the engine, the limit in seconds, and the containers.
+/// The subcommand that runs [`pause_main`]. Its arguments are the Docker host, the limit in seconds and the container ids.
 pub const VOLUME_PAUSE: &str = "volume-pause";
 const PAUSED: &str = "paused";
-/// A second apart, for an engine that is restarting.
+/// Attempts to resume, one second apart, in case the engine is restarting.
 const RESUME_ATTEMPTS: u32 = 60;
 
-/// Does `work` while the containers are paused, and returns how long they were.
+/// Runs `work` while the containers are paused. Returns the length of the pause.
 pub(super) async fn during(
     worker: &Worker,
     ids: &[String],
@@ -50,7 +50,7 @@ pub(super) async fn during(
     let result = timeout(Duration::from_secs(limit_s), paused).await.unwrap_or_else(|_| {
         Err(io::Error::other(format!("the remaining changes could not be read within the pause limit of {limit_s} s. Raise pause-limit, or choose another consistency")))
     });
-    // This closes its input.
+    // Waiting closes the helper's stdin.
     let _ = child.wait().await;
     let took = began.elapsed();
     resume_recorded(worker).await;
@@ -87,7 +87,7 @@ async fn resume(docker: &VolumeAccess, ids: &[String]) -> io::Result<()> {
     attempt().await
 }
 
-/// See [`VOLUME_PAUSE`].
+/// The entry point of the helper process. [`VOLUME_PAUSE`] describes the arguments.
 pub fn pause_main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let arguments = Vec::from_iter(arguments.map(|it| it.to_string_lossy().into_owned()));
     match tokio::runtime::Builder::new_current_thread()

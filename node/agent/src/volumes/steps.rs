@@ -1,4 +1,6 @@
-//! What each kind of step does.
+//! Executes one step of a volume job: copy, back up, load (restore), verify or prune.
+//!
+//! A backup runs in *passes*. Each pass uploads what has changed since the previous pass.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use super::storage::NodeStorage;
 use super::{Worker, pause};
 use crate::runtime::{LocalCopy, VolumeUser};
 
-/// Passes beside running containers are repeated until one is short, so that little is left for the pause.
+/// The maximum number of passes while containers run. They repeat until a pass is short, so that little is left for the pause.
 const LIVE_PASSES_MAX: usize = 3;
 const SHORT_PASS: Duration = Duration::from_secs(3);
 const COMMAND_LIMIT: Duration = Duration::from_hours(6);
@@ -27,7 +29,7 @@ pub(super) struct Work {
     pub(super) progress: Arc<Progress>,
 }
 
-/// On a thread that the agent does not wait for when it ends.
+/// Runs `work` on a detached thread, which does not delay the agent's shutdown.
 fn blocking<T: Send + 'static, F: FnOnce() -> io::Result<T> + Send + 'static>(
     work: F,
 ) -> impl Future<Output = io::Result<T>> {
@@ -74,7 +76,7 @@ impl Work {
         report
     }
 
-    /// A load takes no lock, so that nothing can keep an application from being restored.
+    /// Locks the step's repositories. A load takes no lock, so that nothing can block a restore.
     async fn lock(&self, locks: &mut Vec<Lock>) -> io::Result<()> {
         let action = self.step.action();
         for (at, volume) in self
@@ -107,7 +109,7 @@ impl Work {
         } else {
             self.worker.turn.acquire().await.ok()
         };
-        // A node that lags may have sent a step that is over. This call is linearizable.
+        // A lagging node may have sent a step that is already finished. This linearizable call detects that.
         let storage = self.storage(0);
         blocking(move || storage.list("config")).await?;
         std::fs::create_dir_all(&self.worker.directory)?;
@@ -172,7 +174,7 @@ impl Work {
 
     async fn load(&self) -> io::Result<()> {
         for (volume, repository) in self.step.volumes.iter().zip(self.repositories()) {
-            // Once this step has been reported, a task may have the copy.
+            // Record the finished load so that it is not repeated: once the step is reported, a task may be using the copy.
             let (record, done) = (
                 self.worker
                     .directory
@@ -256,13 +258,13 @@ impl Work {
         Ok(())
     }
 
-    /// A pass during which no container with one of the volumes runs.
+    /// Runs a pass while every container that uses the volumes is paused or stopped.
     async fn copy_at_rest(
         &self,
         copies: &[LocalCopy],
         report: &mut VolumeStepReport,
     ) -> io::Result<()> {
-        // A pause would end the start period of a health check.
+        // Wait for starting containers, because a pause would end the start period of their health checks.
         while self
             .worker
             .docker
@@ -339,7 +341,7 @@ impl Work {
         .await
     }
 
-    /// It begins at once. `reading` is dropped when the last file has been read.
+    /// Starts saving at once, without waiting to be polled. `reading` is dropped when the last file has been read.
     fn save<R: Send + Sync + 'static>(
         &self,
         passes: Vec<Pass>,
@@ -392,7 +394,7 @@ impl Work {
     }
 }
 
-/// A pass replaces the one before, and their sizes add up.
+/// Records a pass in the report. It replaces the previous pass, but the added bytes accumulate.
 fn add(report: &mut VolumeStepReport, mut saved: Vec<SavedVolume>) {
     for (new, old) in saved.iter_mut().zip(&report.saved) {
         new.added_bytes += old.added_bytes;

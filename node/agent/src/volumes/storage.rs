@@ -1,4 +1,4 @@
-//! A repository's files, through a node. The agent has no credentials of the destination.
+//! Accesses a backup repository's files through a node, because the agent has no credentials for the backup destination.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,12 +17,12 @@ use tonic::{Code, Response, Status};
 use crate::connect::Wire;
 use crate::node_wire::Nodes;
 
-/// A pack at about 75 kbit/s.
+/// Timeout for one call. It allows for one pack file at about 75 kbit/s.
 const CALL_LIMIT: Duration = Duration::from_mins(30);
-/// Longer than an election and a new session.
+/// How long a failing call is retried. This exceeds the time for an election and a new session.
 const RETRY_FOR: Duration = Duration::from_secs(90);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// The listing of a repository of 10 TiB.
+/// The response size limit. It fits the listing of a 10 TiB repository.
 const RESPONSE_MAX_BYTES: usize = 64 << 20;
 
 type Client = VolumeRepositoriesClient<Wire>;
@@ -78,7 +78,7 @@ impl NodeStorage {
         }
     }
 
-    /// It is given up when the session goes to another node.
+    /// Makes one attempt, which is abandoned if the agent's session moves to another node.
     async fn attempt<T>(
         &self,
         call: &impl AsyncFn(&mut Client) -> Result<T, Status>,
@@ -106,7 +106,7 @@ impl NodeStorage {
     }
 }
 
-/// A node of an older release knows nothing of damaged files.
+/// Treats an unsupported call as an empty result, because nodes of older releases do not track damaged files.
 fn or_default_from_older_node<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(T::default()),

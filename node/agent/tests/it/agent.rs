@@ -1,4 +1,4 @@
-//! An agent as a child process with a directory of its own, and the assignments the tests give it.
+//! Test helpers: runs an agent as a child process with its own data directory, and builds assignments for it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,18 +9,18 @@ use quorate_agent::{Config, RuntimeChoice, Span};
 use quorate_proto::agent as wire;
 use tokio::time::{Instant, sleep};
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The index of every assignment here, unless a test says otherwise.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The default fencing index of test assignments.
 pub(crate) const FENCING: u64 = 10;
 
-/// An agent's home. Whatever ran in it is ended when it is dropped.
-pub(crate) struct Home {
+/// An agent under test, with its data directory. Dropping it stops the agent and its containers.
+pub(crate) struct TestAgent {
     pub(crate) config: Config,
     directory: tempfile::TempDir,
     child: Option<Child>,
 }
 
-impl Home {
+impl TestAgent {
     pub(crate) fn new(runtime: RuntimeChoice, nodes: &[SocketAddr]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = Config {
@@ -28,7 +28,7 @@ impl Home {
             nodes: nodes.iter().map(SocketAddr::to_string).collect(),
             data_dir: directory.path().to_owned(),
             runtime,
-            // Most tests want to see that nothing is left.
+            // Most tests check that ended containers are removed.
             cleanup_wait: Span::new(Duration::ZERO),
             ..Config::default()
         };
@@ -67,7 +67,7 @@ impl Home {
             .unwrap()
     }
 
-    /// kill -9.
+    /// Kills the agent with SIGKILL.
     pub(crate) fn kill(&mut self) {
         let mut child = self.child.take().unwrap();
         child.kill().unwrap();
@@ -93,7 +93,7 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for TestAgent {
     fn drop(&mut self) {
         if self.child.is_some() {
             self.kill();
@@ -111,10 +111,10 @@ impl Drop for Home {
     }
 }
 
-/// Waits until `is_so`.
-pub(crate) async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
+/// Polls until the condition holds, and panics after a timeout.
+pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
         assert!(Instant::now() < deadline, "in vain: {what}");
         sleep(Duration::from_millis(20)).await;
     }
@@ -125,7 +125,7 @@ pub(crate) fn text(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// A task id nobody else has.
+/// A random, unique task id.
 #[expect(
     clippy::disallowed_methods,
     reason = "tests share a host and an engine, and so need names of their own"
@@ -151,13 +151,13 @@ pub(crate) fn assignment(task: &str, containers: Vec<wire::Container>) -> wire::
     }
 }
 
-/// The same task, wanted no more.
+/// Returns the assignment with its stop flag set.
 pub(crate) fn stopped(mut assignment: wire::Assignment) -> wire::Assignment {
     assignment.stop = true;
     assignment
 }
 
-/// An essential container that runs a line of shell, with a second to stop.
+/// An essential container that runs a shell command, with a stop timeout of one second.
 pub(crate) fn shell(name: &str, line: &str) -> wire::Container {
     wire::Container {
         name: name.to_owned(),
@@ -170,7 +170,7 @@ pub(crate) fn shell(name: &str, line: &str) -> wire::Container {
     }
 }
 
-/// Checked every second by a line of shell, and unhealthy at the second failure in a row.
+/// Adds a health check that runs a shell command every second. Two consecutive failures make the container unhealthy.
 pub(crate) fn checked(container: wire::Container, line: &str) -> wire::Container {
     let check = wire::HealthCheck {
         command: vec!["CMD-SHELL".to_owned(), line.to_owned()],
@@ -185,7 +185,7 @@ pub(crate) fn checked(container: wire::Container, line: &str) -> wire::Container
     }
 }
 
-/// What a task's only container, or the one so named, amounts to.
+/// Finds a container's status in a task's report.
 pub(crate) fn container<'a>(
     task: &'a wire::TaskObserved,
     name: &str,

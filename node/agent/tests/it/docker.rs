@@ -1,4 +1,4 @@
-//! The docker runtime against a real engine, with an image of busybox made here. Without an engine these tests fail.
+//! Tests the Docker runtime against a real engine, with a locally built busybox image. These tests fail without an engine.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -10,13 +10,13 @@ use quorate_agent::{RuntimeChoice, Span};
 use quorate_proto::agent as wire;
 
 use crate::agent::{
-    FENCING, Home, assignment, checked, container, eventually, shell, stopped, task_id,
+    FENCING, TestAgent, assignment, checked, container, eventually, shell, stopped, task_id,
 };
 use crate::gateway::Node;
 
 static IMAGE: Once = Once::new();
 
-/// Makes a directory with busybox and all its names into an image.
+/// A script that builds an image from busybox and the links for its commands.
 const MAKE_IMAGE: &str = r#"
 set -e
 docker image inspect quorate-test:busybox >/dev/null 2>&1 && exit 0
@@ -27,14 +27,14 @@ cp --remove-destination "$(command -v busybox)" "$root/bin/busybox"
 tar -C "$root" -c . | docker import - quorate-test:busybox
 "#;
 
-fn home(node: &Node) -> Home {
-    let mut home = idle_home(node);
+fn home(node: &Node) -> TestAgent {
+    let mut home = idle_agent(node);
     home.start();
     home
 }
 
-/// A home whose agent is still to be started.
-fn idle_home(node: &Node) -> Home {
+/// Prepares an agent without starting it.
+fn idle_agent(node: &Node) -> TestAgent {
     let told = |output: &Output| String::from_utf8_lossy(&output.stderr).into_owned();
     let version = docker(&["version"]);
     assert!(
@@ -53,7 +53,7 @@ fn idle_home(node: &Node) -> Home {
             told(&made)
         );
     });
-    Home::new(RuntimeChoice::Docker, &[node.address])
+    TestAgent::new(RuntimeChoice::Docker, &[node.address])
 }
 
 fn docker(words: &[&str]) -> Output {
@@ -64,7 +64,7 @@ fn docker(words: &[&str]) -> Output {
         .expect("the docker command is installed (Debian: docker.io)")
 }
 
-fn docker_says(words: &[&str]) -> String {
+fn docker_output(words: &[&str]) -> String {
     String::from_utf8(docker(words).stdout)
         .unwrap()
         .trim()
@@ -73,7 +73,7 @@ fn docker_says(words: &[&str]) -> String {
 
 /// Ids of a task's containers, in any state.
 fn containers(task: &str) -> String {
-    docker_says(&[
+    docker_output(&[
         "ps",
         "-aq",
         "--filter",
@@ -114,8 +114,8 @@ async fn a_container_serves_on_its_port_and_is_gone_when_forgotten() {
         ..Default::default()
     }];
     let wanted = assignment(&task, vec![main, shell("side", "exec sleep 1000")]);
-    let mut talk = node.host(FENCING, vec![wanted.clone()]).await;
-    let running = talk.until(&task, "RUNNING").await;
+    let mut session = node.host(FENCING, vec![wanted.clone()]).await;
+    let running = session.until(&task, "RUNNING").await;
     assert_eq!(
         container(&running, "main").bindings[0].host_port,
         u32::from(port)
@@ -124,8 +124,8 @@ async fn a_container_serves_on_its_port_and_is_gone_when_forgotten() {
     assert_eq!(id.len(), 64);
 
     eventually("the container answers", || fetch(port).contains("hello")).await;
-    assert_eq!(docker_says(&["logs", &id]), "blue /tmp");
-    let shown = docker_says(&[
+    assert_eq!(docker_output(&["logs", &id]), "blue /tmp");
+    let shown = docker_output(&[
         "inspect",
         "-f",
         "{{.HostConfig.Memory}} {{.HostConfig.CpuShares}} {{.HostConfig.LogConfig.Type}} {{index .Config.Labels \"team\"}} \
@@ -134,12 +134,12 @@ async fn a_container_serves_on_its_port_and_is_gone_when_forgotten() {
     ]);
     assert_eq!(shown, "67108864 128 json-file a 10 main");
 
-    talk.assign(stopped(wanted));
-    let ended = talk.until(&task, "STOPPED").await;
+    session.assign(stopped(wanted));
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(ended.stop_code, "");
     assert!(container(&ended, "main").exit_code.is_some());
     assert_ne!(containers(&task), "", "kept until it is forgotten");
-    talk.forget(FENCING + 1, &task);
+    session.forget(FENCING + 1, &task);
     eventually("no container is left", || containers(&task).is_empty()).await;
 }
 
@@ -147,23 +147,23 @@ async fn a_container_serves_on_its_port_and_is_gone_when_forgotten() {
 #[ignore = "needs Docker; tests/run runs it"]
 async fn the_logs_of_an_ended_container_can_be_read_until_its_cleanup_wait_is_over() {
     let mut node = Node::start();
-    let mut home = idle_home(&node);
+    let mut home = idle_agent(&node);
     home.config.cleanup_wait = Span::new(Duration::from_secs(3600));
     home.start();
     let task = task_id();
     let wanted = assignment(&task, vec![shell("main", "echo why; exit 3")]);
-    let mut talk = node.host(FENCING, vec![wanted]).await;
-    talk.until(&task, "STOPPED").await;
-    talk.forget(FENCING + 1, &task);
+    let mut session = node.host(FENCING, vec![wanted]).await;
+    session.until(&task, "STOPPED").await;
+    session.forget(FENCING + 1, &task);
 
-    // A new agent has nothing to say of it, and leaves it where it is.
+    // A restarted agent neither reports nor removes the ended container.
     home.kill();
     home.start();
-    let mut talk = node.host(FENCING + 1, Vec::new()).await;
-    assert!(talk.report().await.tasks.is_empty());
-    assert_eq!(docker_says(&["logs", &name(&task, "main")]), "why");
+    let mut session = node.host(FENCING + 1, Vec::new()).await;
+    assert!(session.report().await.tasks.is_empty());
+    assert_eq!(docker_output(&["logs", &name(&task, "main")]), "why");
 
-    // The engine knows when it ended: a second after that has long passed.
+    // The cleanup wait counts from the engine's exit time, so one second has already passed.
     home.kill();
     home.config.cleanup_wait = Span::new(Duration::from_secs(1));
     home.start();
@@ -195,8 +195,8 @@ async fn what_cannot_be_pulled_or_started_says_why() {
         assignment(&absent, vec![no_image]),
         assignment(&broken, vec![no_program]),
     ];
-    let mut talk = node.host(FENCING, all).await;
-    let ended = talk.until(&absent, "STOPPED").await;
+    let mut session = node.host(FENCING, all).await;
+    let ended = session.until(&absent, "STOPPED").await;
     assert_eq!(ended.stop_code, "TaskFailedToStart");
     assert!(
         ended.reason.starts_with("CannotPullContainerError: "),
@@ -204,7 +204,7 @@ async fn what_cannot_be_pulled_or_started_says_why() {
         ended.reason
     );
     assert_eq!(container(&ended, "main").exit_code, None);
-    let ended = talk.until(&broken, "STOPPED").await;
+    let ended = session.until(&broken, "STOPPED").await;
     assert_eq!(ended.stop_code, "TaskFailedToStart");
     assert!(
         ended.reason.starts_with("CannotStartContainerError: "),
@@ -228,8 +228,8 @@ async fn an_essential_exit_stops_the_others_and_a_deaf_one_is_killed() {
         shell("main", "sleep 1; exit 3"),
         shell("deaf", "trap '' TERM; while true; do sleep 0.1; done"),
     ];
-    let mut talk = node.host(FENCING, vec![assignment(&task, wanted)]).await;
-    let ended = talk.until(&task, "STOPPED").await;
+    let mut session = node.host(FENCING, vec![assignment(&task, wanted)]).await;
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(
         (ended.stop_code.as_str(), ended.reason.as_str()),
         (
@@ -241,8 +241,8 @@ async fn an_essential_exit_stops_the_others_and_a_deaf_one_is_killed() {
     assert_eq!(container(&ended, "deaf").exit_code, Some(137));
 }
 
-/// One run in forty, the engine loses the kernel's word on why it killed a container that it removes just then (Docker 20.10, cgroup v1, 40 runs): the
-/// exit code is certain, the reason only among several.
+/// The engine sometimes misses the kernel's OOM event for a container that is being removed (1 of 40 runs on Docker 20.10 with
+/// cgroup v1). So the exit code is always checked, but the reason is expected only once in several tries.
 #[tokio::test]
 #[ignore = "needs Docker; tests/run runs it"]
 async fn the_engine_holds_a_container_to_its_memory() {
@@ -254,10 +254,10 @@ async fn the_engine_holds_a_container_to_its_memory() {
     let wanted = tasks
         .iter()
         .map(|task| assignment(task, vec![greedy.clone()]));
-    let mut talk = node.host(FENCING, wanted.collect()).await;
+    let mut session = node.host(FENCING, wanted.collect()).await;
     let mut reasons = Vec::new();
     for task in &tasks {
-        let ended = talk.until(task, "STOPPED").await;
+        let ended = session.until(task, "STOPPED").await;
         let main = container(&ended, "main");
         assert_eq!(main.exit_code, Some(137));
         reasons.push(main.reason.clone());
@@ -282,10 +282,10 @@ async fn a_killed_agent_finds_its_containers_by_their_labels() {
             )],
         ),
     ];
-    let mut talk = node.host(FENCING, wanted.clone()).await;
-    talk.until(&lasting, "RUNNING").await;
-    talk.until(&ending, "RUNNING").await;
-    let before = docker_says(&[
+    let mut session = node.host(FENCING, wanted.clone()).await;
+    session.until(&lasting, "RUNNING").await;
+    session.until(&ending, "RUNNING").await;
+    let before = docker_output(&[
         "inspect",
         "-f",
         "{{.Id}} {{.State.StartedAt}}",
@@ -294,16 +294,19 @@ async fn a_killed_agent_finds_its_containers_by_their_labels() {
 
     home.kill();
     docker(&["exec", &name(&ending, "main"), "touch", "/tmp/go"]);
-    let state = || docker_says(&["inspect", "-f", "{{.State.Status}}", &name(&ending, "main")]);
+    let state = || docker_output(&["inspect", "-f", "{{.State.Status}}", &name(&ending, "main")]);
     eventually("it ends while nobody looks", || state() == "exited").await;
     home.start();
 
-    let mut talk = node.host(FENCING, wanted).await;
-    assert!(talk.report().await.full);
-    assert_eq!(talk.tasks[&lasting].status, "RUNNING");
-    assert_eq!(container(&talk.tasks[&ending], "main").exit_code, Some(7));
+    let mut session = node.host(FENCING, wanted).await;
+    assert!(session.report().await.full);
+    assert_eq!(session.tasks[&lasting].status, "RUNNING");
     assert_eq!(
-        docker_says(&[
+        container(&session.tasks[&ending], "main").exit_code,
+        Some(7)
+    );
+    assert_eq!(
+        docker_output(&[
             "inspect",
             "-f",
             "{{.Id}} {{.State.StartedAt}}",
@@ -312,13 +315,13 @@ async fn a_killed_agent_finds_its_containers_by_their_labels() {
         before
     );
     assert_eq!(
-        docker_says(&["logs", &name(&ending, "main")]),
+        docker_output(&["logs", &name(&ending, "main")]),
         "start",
         "started once"
     );
 }
 
-/// A task with a network of its own: `main` has a page, and `side` serves on `port` what it gets from it over localhost.
+/// A task with a shared network. `main` serves a page, and `side` fetches it over localhost and serves it on `port`.
 fn pair(task: &str, port: u16) -> wire::Assignment {
     let main = "cd /tmp; echo hello > index.html; exec httpd -f -p 80 -h .";
     let side = "cd /tmp; until wget -q -O index.html http://127.0.0.1/; do sleep 0.1; done; exec httpd -f -p 81 -h .";
@@ -341,9 +344,9 @@ async fn containers_of_a_task_share_a_network_that_outlives_the_agent_and_not_th
     let mut home = home(&node);
     let tasks = [task_id(), task_id()].map(|task| (task, free_port()));
     let wanted = tasks.each_ref().map(|(task, port)| pair(task, *port));
-    let mut talk = node.host(FENCING, wanted.to_vec()).await;
+    let mut session = node.host(FENCING, wanted.to_vec()).await;
     for (task, port) in &tasks {
-        let running = talk.until(task, "RUNNING").await;
+        let running = session.until(task, "RUNNING").await;
         let bindings = &container(&running, "side").bindings;
         assert_eq!(bindings[0].host_port, u32::from(*port));
         eventually("one serves what the other has", || {
@@ -354,18 +357,18 @@ async fn containers_of_a_task_share_a_network_that_outlives_the_agent_and_not_th
 
     home.kill();
     home.start();
-    let mut talk = node.host(FENCING, wanted.to_vec()).await;
+    let mut session = node.host(FENCING, wanted.to_vec()).await;
     for ((task, port), wanted) in tasks.iter().zip(wanted) {
-        talk.until(task, "RUNNING").await;
+        session.until(task, "RUNNING").await;
         assert!(fetch(*port).contains("hello"));
-        talk.assign(stopped(wanted));
-        talk.until(task, "STOPPED").await;
+        session.assign(stopped(wanted));
+        session.until(task, "STOPPED").await;
         let network = docker(&["inspect", &format!("quorate-{task}.network")]);
         assert!(
             !network.status.success(),
             "its ports may be given to others"
         );
-        talk.forget(FENCING + 1, task);
+        session.forget(FENCING + 1, task);
         eventually("no container is left", || containers(task).is_empty()).await;
     }
 }
@@ -376,8 +379,8 @@ async fn a_network_without_a_task_is_removed_by_the_next_agent() {
     let mut node = Node::start();
     let mut home = home(&node);
     let task = task_id();
-    let mut talk = node.host(FENCING, vec![pair(&task, free_port())]).await;
-    talk.until(&task, "RUNNING").await;
+    let mut session = node.host(FENCING, vec![pair(&task, free_port())]).await;
+    session.until(&task, "RUNNING").await;
     home.kill();
     docker(&["rm", "-f", &name(&task, "main"), &name(&task, "side")]);
     assert_ne!(containers(&task), "", "as if the agent had come no further");
@@ -391,22 +394,22 @@ async fn an_agent_touches_its_own_containers_only() {
     let (mut node, mut other) = (Node::start(), Node::start());
     let (_home, _other_home) = (home(&node), home(&other));
     let task = task_id();
-    let mut talk = node
+    let mut session = node
         .host(
             FENCING,
             vec![assignment(&task, vec![shell("main", "exec sleep 1000")])],
         )
         .await;
-    talk.until(&task, "RUNNING").await;
-    let mut other_talk = other.host(FENCING + 5, Vec::new()).await;
-    assert!(other_talk.report().await.tasks.is_empty());
+    session.until(&task, "RUNNING").await;
+    let mut other_session = other.host(FENCING + 5, Vec::new()).await;
+    assert!(other_session.report().await.tasks.is_empty());
     let own = task_id();
     let mut wanted = assignment(&own, vec![shell("main", "exit 0")]);
     wanted.fencing_index = FENCING + 6;
-    other_talk.assign(wanted);
-    other_talk.until(&own, "STOPPED").await;
+    other_session.assign(wanted);
+    other_session.until(&own, "STOPPED").await;
     assert_eq!(
-        docker_says(&["inspect", "-f", "{{.State.Status}}", &name(&task, "main")]),
+        docker_output(&["inspect", "-f", "{{.State.Status}}", &name(&task, "main")]),
         "running"
     );
 }
@@ -418,7 +421,7 @@ async fn the_engine_checks_what_the_definition_says_and_not_what_the_image_says(
     let home = home(&node);
     let (task, other) = (task_id(), task_id());
     let image = format!("quorate-test:{other}");
-    let base = docker_says(&["create", "quorate-test:busybox", "sh"]);
+    let base = docker_output(&["create", "quorate-test:busybox", "sh"]);
     docker(&[
         "commit",
         "--change",
@@ -432,19 +435,19 @@ async fn the_engine_checks_what_the_definition_says_and_not_what_the_image_says(
         image: image.clone(),
         ..own.clone()
     };
-    // Its start period would hide the failures, if the image's counted.
+    // If the image's start period applied, it would hide the failures.
     let main = checked(of_image.clone(), "echo not yet; test -e /tmp/well");
     let wanted = vec![
         assignment(&task, vec![main]),
         assignment(&other, vec![of_image]),
     ];
-    let mut talk = node.host(FENCING, wanted).await;
-    talk.until(&other, "RUNNING").await;
-    talk.until_health(&task, "UNHEALTHY").await;
+    let mut session = node.host(FENCING, wanted).await;
+    session.until(&other, "RUNNING").await;
+    session.until_health(&task, "UNHEALTHY").await;
     docker(&["exec", &name(&task, "main"), "touch", "/tmp/well"]);
-    talk.until_health(&task, "HEALTHY").await;
-    assert_eq!(container(&talk.tasks[&other], "main").health, "");
-    let told = docker_says(&[
+    session.until_health(&task, "HEALTHY").await;
+    assert_eq!(container(&session.tasks[&other], "main").health, "");
+    let told = docker_output(&[
         "inspect",
         "-f",
         "{{.Config.Healthcheck.Test}} {{.State.Health}}",

@@ -1,4 +1,4 @@
-//! The agent's loop without a machine: containers, network, store and clock are the test's own.
+//! Tests the agent's loop with a fake runtime, network, identity store and clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_agent::runtime::{
-    ContainerSpec, Exit, Key, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
-    StopSignal,
+    ContainerSpec, Exit, Key, ListedContainer, ListedState, Runtime, RuntimeError, StartError,
+    Started, StopSignal,
 };
 use quorate_agent::{
     Addresses, AgentError, Clock, Connect, Environment, Host, Identity, IdentityStore, Wire, run_in,
@@ -24,16 +24,16 @@ use tonic::Status;
 use crate::agent::{FENCING, assignment, container, shell, task_id};
 use crate::gateway::Node;
 
-/// The time on the wall, where it hangs still.
+/// The fixed wall-clock time.
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// An image that cannot be had.
+/// An image that cannot be pulled.
 const NOWHERE: &str = "nowhere";
 
-/// A machine that outlives its agent.
+/// A fake machine, whose state survives agent restarts.
 #[derive(Clone, Debug, Default)]
 struct Machine {
-    containers: Arc<Mutex<BTreeMap<Key, Sighting>>>,
+    containers: Arc<Mutex<BTreeMap<Key, ListedContainer>>>,
     stored: Arc<Mutex<Option<Vec<u8>>>>,
     starts: Arc<Mutex<u32>>,
 }
@@ -65,8 +65,8 @@ impl Machine {
     }
 
     fn end_all(&self, code: i32) {
-        for sighting in self.containers.lock().unwrap().values_mut() {
-            sighting.state = Seen::Exited(Exit {
+        for entry in self.containers.lock().unwrap().values_mut() {
+            entry.state = ListedState::Exited(Exit {
                 code: Some(code),
                 reason: String::new(),
                 never_started: false,
@@ -98,11 +98,11 @@ impl Runtime for Machine {
         ("memory", "1".to_owned())
     }
 
-    async fn list(&self, instances: &[String]) -> Result<Vec<Sighting>, RuntimeError> {
+    async fn list(&self, instances: &[String]) -> Result<Vec<ListedContainer>, RuntimeError> {
         let all = self.containers.lock().unwrap();
         let ours = all
             .values()
-            .filter(|sighting| instances.contains(&sighting.tag.instance_id));
+            .filter(|entry| instances.contains(&entry.tag.instance_id));
         Ok(ours.cloned().collect())
     }
 
@@ -115,16 +115,16 @@ impl Runtime for Machine {
             return Err(StartError::CannotPull("no such image".to_owned()));
         }
         let runtime_id = spec.tag.key.to_string();
-        let sighting = Sighting {
+        let entry = ListedContainer {
             tag: spec.tag.clone(),
             runtime_id: runtime_id.clone(),
-            state: Seen::Running,
+            state: ListedState::Running,
             health: None,
         };
         self.containers
             .lock()
             .unwrap()
-            .insert(spec.tag.key.clone(), sighting);
+            .insert(spec.tag.key.clone(), entry);
         *self.starts.lock().unwrap() += 1;
         Ok(Started {
             runtime_id,
@@ -143,7 +143,7 @@ impl Runtime for Machine {
         Ok(())
     }
 
-    async fn watch(&self, _poke: Arc<Notify>) -> Infallible {
+    async fn watch(&self, _wakeup: Arc<Notify>) -> Infallible {
         pending().await
     }
 }
@@ -156,23 +156,23 @@ async fn an_agent_lives_and_dies_where_nothing_is_real() {
     let wanted = vec![assignment(&task, vec![shell("main", "run")])];
 
     let agent = machine.boot(&wire);
-    let mut talk = node.host(FENCING, wanted.clone()).await;
-    assert_eq!(talk.register.hostname, "nowhere");
-    talk.until(&task, "RUNNING").await;
+    let mut session = node.host(FENCING, wanted.clone()).await;
+    assert_eq!(session.register.hostname, "nowhere");
+    session.until(&task, "RUNNING").await;
     agent.abort();
     assert!(agent.await.unwrap_err().is_cancelled());
 
     let _agent = machine.boot(&wire);
-    let mut talk = node.host(FENCING, wanted).await;
-    assert_eq!(talk.register.instance_id, node.instance);
-    talk.until(&task, "RUNNING").await;
+    let mut session = node.host(FENCING, wanted).await;
+    assert_eq!(session.register.instance_id, node.instance);
+    session.until(&task, "RUNNING").await;
     assert_eq!(
         *machine.starts.lock().unwrap(),
         1,
         "adopted, not begun anew"
     );
     machine.end_all(7);
-    let ended = talk.until(&task, "STOPPED").await;
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(container(&ended, "main").exit_code, Some(7));
 }
 
@@ -189,8 +189,8 @@ async fn what_is_not_essential_and_cannot_start_holds_no_task_up() {
     let wanted = vec![assignment(&task, vec![shell("main", "run"), beside])];
 
     let _agent = machine.boot(&wire);
-    let mut talk = node.host(FENCING, wanted).await;
-    let running = talk.until(&task, "RUNNING").await;
+    let mut session = node.host(FENCING, wanted).await;
+    let running = session.until(&task, "RUNNING").await;
     assert_eq!(container(&running, "main").status, "RUNNING");
     assert_eq!(container(&running, "beside").status, "STOPPED");
 }

@@ -1,4 +1,4 @@
-//! A node of the control plane as far as an agent can tell: a real gRPC server, whose words the test chooses.
+//! A fake control-plane node: a real gRPC server whose messages the test scripts.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -9,8 +9,8 @@ use std::time::Duration;
 use quorate_agent::Wire;
 use quorate_proto::agent as wire;
 use quorate_proto::agent::agent_gateway_server::{AgentGateway, AgentGatewayServer};
-use quorate_proto::agent::from_agent::Body as Heard;
-use quorate_proto::agent::to_agent::Body as Said;
+use quorate_proto::agent::from_agent::Body as AgentMessage;
+use quorate_proto::agent::to_agent::Body as NodeMessage;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -22,43 +22,43 @@ use tower::ServiceExt;
 
 use crate::agent::task_id;
 
-/// Longer than anything here takes on a machine that is not broken.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout for every wait. A healthy machine never reaches it.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One node. It dies with its sockets when dropped.
+/// A fake node. Dropping it closes all its sockets.
 pub(crate) struct Node {
     pub(crate) address: SocketAddr,
-    /// What it calls the agents that come.
+    /// The instance id that the node assigns to agents.
     pub(crate) instance: String,
-    conversations: mpsc::UnboundedReceiver<Conversation>,
+    conversations: mpsc::UnboundedReceiver<AgentSession>,
     is_mute: Arc<AtomicBool>,
     runtime: Option<Runtime>,
 }
 
 /// One agent's stream.
-pub(crate) struct Conversation {
+pub(crate) struct AgentSession {
     instance: String,
     pub(crate) register: wire::Register,
     say: mpsc::UnboundedSender<Result<wire::ToAgent, Status>>,
     reports: mpsc::UnboundedReceiver<wire::Report>,
-    /// The newest that was said of each task.
+    /// The latest reported state of each task.
     pub(crate) tasks: BTreeMap<String, wire::TaskObserved>,
     pub(crate) acknowledges: bool,
 }
 
 impl Node {
-    /// A node on a port of its own, with an instance of its own: the engine is shared by all tests.
+    /// Starts a node on a free port. Its instance id is unique, because all tests share the Docker engine.
     pub(crate) fn start() -> Self {
         Self::start_for(format!("mi-{}", &task_id()[..17]))
     }
 
-    /// Another node, to which the same agent comes.
+    /// Starts a node that assigns the given instance id, for tests in which an agent changes nodes.
     pub(crate) fn start_for(instance: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap();
         let (mut node, gateway) = Self::silent(address, instance);
-        // A runtime of its own, so that all of the node, open connections too, ends at once.
+        // The node has its own Tokio runtime, so that dropping the node also closes its open connections.
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -75,7 +75,7 @@ impl Node {
         node
     }
 
-    /// A node without a socket, and the wire to it.
+    /// Creates an in-process node, and a transport to it that uses no socket.
     pub(crate) fn nearby() -> (Self, Wire) {
         let address = SocketAddr::from(([198, 51, 100, 1], 6571));
         let (node, gateway) = Self::silent(address, "mi-0123456789abcdef0".to_owned());
@@ -84,7 +84,7 @@ impl Node {
         (node, Wire::new(infallible))
     }
 
-    /// A node that nobody reaches, and what has to be served so that agents do.
+    /// Creates a node without a server, and the gRPC service that the caller must serve.
     fn silent(address: SocketAddr, instance: String) -> (Self, Gateway) {
         let (arrived, conversations) = mpsc::unbounded_channel();
         let is_mute = Arc::new(AtomicBool::new(false));
@@ -103,25 +103,25 @@ impl Node {
         (node, gateway)
     }
 
-    /// Goes on in silence: connections stay, nothing is said.
+    /// Stops responding, but keeps connections open.
     pub(crate) fn fall_silent(&self) {
         self.is_mute.store(true, Ordering::Relaxed);
     }
 
-    /// The next agent that comes; it has registered and waits for a welcome.
-    pub(crate) async fn visit(&mut self) -> Conversation {
-        timeout(PATIENCE, self.conversations.recv())
+    /// Waits for the next agent to register. The agent has not been welcomed yet.
+    pub(crate) async fn visit(&mut self) -> AgentSession {
+        timeout(TIMEOUT, self.conversations.recv())
             .await
             .expect("an agent comes")
             .unwrap()
     }
 
-    /// The next agent, welcomed and given `assignments`.
+    /// Waits for the next agent, welcomes it and sends it `assignments`.
     pub(crate) async fn host(
         &mut self,
         applied: u64,
         assignments: Vec<wire::Assignment>,
-    ) -> Conversation {
+    ) -> AgentSession {
         let conversation = self.visit().await;
         conversation.welcome(&[self.address]);
         conversation.full_set(applied, assignments);
@@ -137,9 +137,9 @@ impl Drop for Node {
     }
 }
 
-impl Conversation {
-    pub(crate) fn say(&self, body: Said) {
-        // An agent that is gone hears nothing.
+impl AgentSession {
+    pub(crate) fn say(&self, body: NodeMessage) {
+        // The agent may have disconnected.
         let _ = self.say.send(Ok(wire::ToAgent { body: Some(body) }));
     }
 
@@ -148,7 +148,7 @@ impl Conversation {
     }
 
     pub(crate) fn welcome_as(&self, instance: &str, nodes: &[SocketAddr]) {
-        self.say(Said::Welcome(wire::Welcome {
+        self.say(NodeMessage::Welcome(wire::Welcome {
             volume_orders: None,
             has_table: false,
             cluster_time_ms: 1,
@@ -171,7 +171,7 @@ impl Conversation {
     }
 
     pub(crate) fn refuse(&self, code: wire::refused::Code) {
-        self.say(Said::Refused(wire::Refused {
+        self.say(NodeMessage::Refused(wire::Refused {
             code: code.into(),
             shares_machine: false,
             message: format!("{code:?} by the test"),
@@ -179,7 +179,7 @@ impl Conversation {
     }
 
     pub(crate) fn full_set(&self, applied_index: u64, assignments: Vec<wire::Assignment>) {
-        self.say(Said::FullSet(wire::FullSet {
+        self.say(NodeMessage::FullSet(wire::FullSet {
             applied_index,
             assignments,
             more: false,
@@ -188,7 +188,7 @@ impl Conversation {
 
     pub(crate) fn assign(&self, assignment: wire::Assignment) {
         let applied_index = assignment.fencing_index;
-        self.say(Said::Delta(wire::Delta {
+        self.say(NodeMessage::Delta(wire::Delta {
             applied_index,
             assignments: vec![assignment],
             forgotten_task_ids: Vec::new(),
@@ -196,16 +196,16 @@ impl Conversation {
     }
 
     pub(crate) fn forget(&self, applied_index: u64, task: &str) {
-        self.say(Said::Delta(wire::Delta {
+        self.say(NodeMessage::Delta(wire::Delta {
             applied_index,
             assignments: Vec::new(),
             forgotten_task_ids: vec![task.to_owned()],
         }));
     }
 
-    /// The next report, acknowledged if this conversation does so.
+    /// Receives the next report, and acknowledges it if `acknowledges` is set.
     pub(crate) async fn report(&mut self) -> wire::Report {
-        let report = timeout(PATIENCE, self.reports.recv()).await;
+        let report = timeout(TIMEOUT, self.reports.recv()).await;
         let report = report
             .unwrap_or_else(|_| panic!("no report; known so far: {:#?}", self.tasks))
             .expect("the stream is open");
@@ -213,30 +213,30 @@ impl Conversation {
             self.tasks.insert(task.task_id.clone(), task.clone());
         }
         if self.acknowledges {
-            self.say(Said::Ack(wire::Ack { seq: report.seq }));
+            self.say(NodeMessage::Ack(wire::Ack { seq: report.seq }));
         }
         report
     }
 
-    /// Hears reports until `task` has `status`, and returns it.
+    /// Receives reports until `task` has `status`, and returns the task's state.
     pub(crate) async fn until(&mut self, task: &str, status: &str) -> wire::TaskObserved {
-        self.until_so(task, |observed| observed.status == status)
+        self.until_matches(task, |observed| observed.status == status)
             .await
     }
 
-    /// Hears reports until the first container of `task` is so well.
+    /// Receives reports until the first container of `task` has the given health status.
     pub(crate) async fn until_health(&mut self, task: &str, health: &str) {
-        self.until_so(task, |observed| observed.containers[0].health == health)
+        self.until_matches(task, |observed| observed.containers[0].health == health)
             .await;
     }
 
-    async fn until_so(
+    async fn until_matches(
         &mut self,
         task: &str,
-        is_so: impl Fn(&wire::TaskObserved) -> bool,
+        condition: impl Fn(&wire::TaskObserved) -> bool,
     ) -> wire::TaskObserved {
         loop {
-            if let Some(observed) = self.tasks.get(task).filter(|observed| is_so(observed)) {
+            if let Some(observed) = self.tasks.get(task).filter(|observed| condition(observed)) {
                 return observed.clone();
             }
             self.report().await;
@@ -246,7 +246,7 @@ impl Conversation {
 
 struct Gateway {
     instance: String,
-    arrived: mpsc::UnboundedSender<Conversation>,
+    arrived: mpsc::UnboundedSender<AgentSession>,
     is_mute: Arc<AtomicBool>,
 }
 
@@ -259,14 +259,14 @@ impl AgentGateway for Gateway {
         request: Request<Streaming<wire::FromAgent>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let mut inbound = request.into_inner();
-        let Some(Heard::Register(register)) =
+        let Some(AgentMessage::Register(register)) =
             inbound.message().await?.and_then(|message| message.body)
         else {
             return Err(Status::invalid_argument("the first word was not Register"));
         };
         let (say, said) = mpsc::unbounded_channel();
         let (reported, reports) = mpsc::unbounded_channel();
-        let conversation = Conversation {
+        let conversation = AgentSession {
             instance: self.instance.clone(),
             register,
             say: say.clone(),
@@ -281,15 +281,15 @@ impl AgentGateway for Gateway {
         tokio::spawn(async move {
             while let Ok(Some(message)) = inbound.message().await {
                 match message.body {
-                    Some(Heard::Report(report)) => drop(reported.send(report)),
-                    Some(Heard::Heartbeat(beat)) if !is_mute.load(Ordering::Relaxed) => {
+                    Some(AgentMessage::Report(report)) => drop(reported.send(report)),
+                    Some(AgentMessage::Heartbeat(beat)) if !is_mute.load(Ordering::Relaxed) => {
                         let echo = wire::ToAgent {
-                            body: Some(Said::Heartbeat(beat)),
+                            body: Some(NodeMessage::Heartbeat(beat)),
                         };
                         drop(say.send(Ok(echo)));
                     }
-                    Some(Heard::Heartbeat(_)) => {}
-                    Some(Heard::Register(_) | Heard::Request(_)) | None => break,
+                    Some(AgentMessage::Heartbeat(_)) => {}
+                    Some(AgentMessage::Register(_) | AgentMessage::Request(_)) | None => break,
                 }
             }
         });

@@ -1,4 +1,4 @@
-//! An agent as a real process against scripted nodes, with real processes and a real Docker engine; and once where nothing is real.
+//! Integration tests of the agent against scripted nodes. Most use real processes or a real Docker engine; `environment` uses only fakes.
 #![allow(clippy::unwrap_used)]
 
 mod agent;

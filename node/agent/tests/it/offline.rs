@@ -1,13 +1,13 @@
-//! What an agent restarts while it reaches no leader, and what it leaves to the scheduler.
+//! Tests which tasks an agent restarts while no leader is reachable, and which it leaves to the scheduler.
 
 use quorate_agent::RuntimeChoice;
 use quorate_proto::agent as wire;
 
-use crate::agent::{FENCING, Home, assignment, eventually, shell, stopped, task_id, text};
+use crate::agent::{FENCING, TestAgent, assignment, eventually, shell, stopped, task_id, text};
 use crate::gateway::Node;
 
 /// A task that counts its starts in the file `name`, and exits when it finds the file `name.crash`.
-fn counting(home: &Home, name: &str, service: &str) -> wire::Assignment {
+fn counting(home: &TestAgent, name: &str, service: &str) -> wire::Assignment {
     let file = home.path().join(name).display().to_string();
     let line =
         format!("echo >>{file}; until rm {file}.crash 2>/dev/null; do sleep 0.1; done; exit 3");
@@ -17,18 +17,18 @@ fn counting(home: &Home, name: &str, service: &str) -> wire::Assignment {
     }
 }
 
-fn starts(home: &Home, name: &str) -> usize {
+fn starts(home: &TestAgent, name: &str) -> usize {
     text(&home.path().join(name)).lines().count()
 }
 
-fn crash(home: &Home, name: &str) {
+fn crash(home: &TestAgent, name: &str) {
     std::fs::write(home.path().join(format!("{name}.crash")), "").unwrap();
 }
 
 #[tokio::test]
 async fn only_wanted_tasks_of_services_restart_without_a_leader() {
     let mut node = Node::start();
-    let mut home = Home::new(RuntimeChoice::Process, &[node.address]);
+    let mut home = TestAgent::new(RuntimeChoice::Process, &[node.address]);
     home.start();
     let names = ["service", "standalone", "opted-out", "stopped", "reported"];
     let mut tasks =
@@ -36,17 +36,17 @@ async fn only_wanted_tasks_of_services_restart_without_a_leader() {
     tasks[2].containers[0]
         .docker_labels
         .insert("quorate.offline-restart".into(), "false".into());
-    let mut talk = node.host(FENCING, tasks.to_vec()).await;
+    let mut session = node.host(FENCING, tasks.to_vec()).await;
     eventually("all run", || names.iter().all(|it| starts(&home, it) == 1)).await;
-    talk.assign(stopped(tasks[3].clone()));
+    session.assign(stopped(tasks[3].clone()));
     crash(&home, "reported");
-    talk.until(&tasks[3].task_id, "STOPPED").await;
+    session.until(&tasks[3].task_id, "STOPPED").await;
     assert_eq!(
-        talk.until(&tasks[4].task_id, "STOPPED").await.stop_code,
+        session.until(&tasks[4].task_id, "STOPPED").await.stop_code,
         "EssentialContainerExited"
     );
 
-    // From here on the node answers heartbeats and commits nothing, like one without a majority.
+    // From here on, the node answers heartbeats but commits nothing, as if it had lost quorum.
     names[..3].iter().for_each(|it| crash(&home, it));
     eventually("the service's task restarts", || {
         starts(&home, "service") == 2
@@ -66,12 +66,12 @@ async fn only_wanted_tasks_of_services_restart_without_a_leader() {
 #[tokio::test]
 async fn a_duplicate_stops_its_tasks_and_stays_a_duplicate() {
     let mut node = Node::start();
-    let mut home = Home::new(RuntimeChoice::Process, &[node.address]);
+    let mut home = TestAgent::new(RuntimeChoice::Process, &[node.address]);
     home.start();
     let task = counting(&home, "service", "web");
-    let mut talk = node.host(FENCING, vec![task.clone()]).await;
-    talk.until(&task.task_id, "RUNNING").await;
-    talk.refuse(wire::refused::Code::Duplicate);
+    let mut session = node.host(FENCING, vec![task.clone()]).await;
+    session.until(&task.task_id, "RUNNING").await;
+    session.refuse(wire::refused::Code::Duplicate);
     assert!(node.visit().await.register.claim.unwrap().is_duplicate);
     eventually("the task is gone", || {
         !home.log(&task.task_id, "main").exists()

@@ -1,4 +1,4 @@
-//! The process runtime by its deeds: what runs, how it ends, and that nothing of it is left.
+//! End-to-end tests of the process runtime: starting and stopping tasks, reporting exits, and cleaning up.
 
 use std::fs;
 use std::path::Path;
@@ -8,17 +8,17 @@ use quorate_agent::{RuntimeChoice, Span};
 use quorate_proto::agent as wire;
 
 use crate::agent::{
-    FENCING, Home, assignment, checked, container, eventually, shell, stopped, task_id, text,
+    FENCING, TestAgent, assignment, checked, container, eventually, shell, stopped, task_id, text,
 };
 use crate::gateway::Node;
 
-fn home(node: &Node) -> Home {
-    let mut home = Home::new(RuntimeChoice::Process, &[node.address]);
+fn home(node: &Node) -> TestAgent {
+    let mut home = TestAgent::new(RuntimeChoice::Process, &[node.address]);
     home.start();
     home
 }
 
-/// Processes whose command line holds `mark`; zombies have none.
+/// The processes whose command line contains `mark`. Zombies have no command line, so they are excluded.
 fn processes(mark: &str) -> Vec<u32> {
     let entries = fs::read_dir("/proc").unwrap().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -26,7 +26,7 @@ fn processes(mark: &str) -> Vec<u32> {
         .collect()
 }
 
-/// Cgroups made for `task`, in every hierarchy there is.
+/// Counts the cgroups of `task` in all hierarchies.
 fn cgroups(task: &str) -> usize {
     fn below(directory: &Path, task: &str) -> usize {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -66,11 +66,11 @@ async fn an_essential_exit_ends_the_task_and_nothing_of_it_is_left() {
         &task,
         vec![main, shell("side", &format!("exec sleep 1000 # {task}"))],
     );
-    let mut talk = node.host(FENCING, vec![wanted]).await;
+    let mut session = node.host(FENCING, vec![wanted]).await;
 
-    let running = talk.until(&task, "RUNNING").await;
+    let running = session.until(&task, "RUNNING").await;
     let main = format!("main of {task}");
-    // Each `sleep` begins as a copy of the shell, and looks like it for a moment.
+    // Between fork and exec, each `sleep` briefly has the shell's command line.
     eventually("what runs is there, once", || processes(&main).len() == 1).await;
     assert_eq!(
         container(&running, "main")
@@ -84,7 +84,7 @@ async fn an_essential_exit_ends_the_task_and_nothing_of_it_is_left() {
     expect_environment(&output).await;
     fs::write(output.with_file_name("work").join("go"), "").unwrap();
 
-    let ended = talk.until(&task, "STOPPED").await;
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(
         (ended.stop_code.as_str(), ended.reason.as_str()),
         (
@@ -100,7 +100,7 @@ async fn an_essential_exit_ends_the_task_and_nothing_of_it_is_left() {
         !is_empty(&home.path().join("containers")),
         "kept until it is forgotten"
     );
-    talk.forget(FENCING + 1, &task);
+    session.forget(FENCING + 1, &task);
     eventually("no file is left", || {
         is_empty(&home.path().join("containers")) && is_empty(&home.path().join("exits"))
     })
@@ -111,23 +111,23 @@ async fn an_essential_exit_ends_the_task_and_nothing_of_it_is_left() {
 #[tokio::test]
 async fn what_an_ended_process_said_can_be_read_until_its_cleanup_wait_is_over() {
     let mut node = Node::start();
-    let mut home = Home::new(RuntimeChoice::Process, &[node.address]);
+    let mut home = TestAgent::new(RuntimeChoice::Process, &[node.address]);
     home.config.cleanup_wait = Span::new(Duration::from_secs(3600));
     home.start();
     let task = task_id();
     let wanted = assignment(&task, vec![shell("main", "echo why; exit 3")]);
-    let mut talk = node.host(FENCING, vec![wanted]).await;
-    talk.until(&task, "STOPPED").await;
-    talk.forget(FENCING + 1, &task);
+    let mut session = node.host(FENCING, vec![wanted]).await;
+    session.until(&task, "STOPPED").await;
+    session.forget(FENCING + 1, &task);
 
-    // A new agent has nothing to say of it, and leaves it where it is.
+    // A restarted agent neither reports nor removes the ended container.
     home.kill();
     home.start();
-    let mut talk = node.host(FENCING + 1, Vec::new()).await;
-    assert!(talk.report().await.tasks.is_empty());
+    let mut session = node.host(FENCING + 1, Vec::new()).await;
+    assert!(session.report().await.tasks.is_empty());
     assert_eq!(text(&home.log(&task, "main")), "why\n");
 
-    // By its record it ended long ago; what counts is that, not how long this agent has known of it.
+    // Backdate the exit record. The cleanup wait counts from the exit, not from when the agent first saw it.
     home.kill();
     let path = home.path().join(format!("exits/{task}-main.json"));
     let mut exit: serde_json::Value = serde_json::from_str(&text(&path)).unwrap();
@@ -177,11 +177,11 @@ async fn a_process_that_will_not_stop_is_killed_with_all_it_started() {
         mark.replace('\0', " ")
     );
     let wanted = assignment(&task, vec![shell("main", &line)]);
-    let mut talk = node.host(FENCING, vec![wanted.clone()]).await;
-    talk.until(&task, "RUNNING").await;
+    let mut session = node.host(FENCING, vec![wanted.clone()]).await;
+    session.until(&task, "RUNNING").await;
     eventually("its children run", || processes(&mark).len() == 2).await;
-    talk.assign(stopped(wanted));
-    let ended = talk.until(&task, "STOPPED").await;
+    session.assign(stopped(wanted));
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(container(&ended, "main").exit_code, Some(137));
     assert_eq!(ended.stop_code, "", "the control plane knows why");
     assert_eq!((processes(&mark).len(), cgroups(&task)), (0, 0));
@@ -208,21 +208,21 @@ async fn what_cannot_be_started_says_why() {
         assignment(&unfit, vec![bare(script.display().to_string())]),
         assignment(&sample, vec![bare("quorate/sample-app:latest".to_owned())]),
     ];
-    let mut talk = node.host(FENCING, all).await;
-    let ended = talk.until(&missing, "STOPPED").await;
+    let mut session = node.host(FENCING, all).await;
+    let ended = session.until(&missing, "STOPPED").await;
     assert_eq!(ended.stop_code, "TaskFailedToStart");
     assert_eq!(
         ended.reason,
         "CannotStartContainerError: exec: \"no-such-program\": executable file not found in $PATH"
     );
-    let ended = talk.until(&unfit, "STOPPED").await;
+    let ended = session.until(&unfit, "STOPPED").await;
     assert_eq!(ended.stop_code, "TaskFailedToStart");
     assert!(
         ended.reason.contains("No such file or directory"),
         "{}",
         ended.reason
     );
-    let ended = talk.until(&sample, "STOPPED").await;
+    let ended = session.until(&sample, "STOPPED").await;
     assert_eq!(container(&ended, "main").exit_code, Some(0));
     assert_eq!(text(&home.log(&sample, "main")), "sample\n");
 }
@@ -237,10 +237,10 @@ async fn the_kernel_holds_a_process_to_its_memory() {
     greedy.entry_point = vec!["/bin/bash".to_owned(), "-c".to_owned()];
     greedy.command = vec!["a=$(head -c 200000000 /dev/zero | tr '\\0' x); echo ${#a}".to_owned()];
     greedy.memory_mib = 32;
-    let mut talk = node
+    let mut session = node
         .host(FENCING, vec![assignment(&task, vec![greedy])])
         .await;
-    let ended = talk.until(&task, "STOPPED").await;
+    let ended = session.until(&task, "STOPPED").await;
     let main = container(&ended, "main");
     assert_eq!(
         (main.exit_code, main.reason.as_str()),
@@ -262,9 +262,9 @@ async fn a_killed_agent_adopts_what_runs_and_learns_what_ended() {
         assignment(&lasting, vec![shell("main", "echo start; exec sleep 1000")]),
         assignment(&ending, vec![shell("main", wait)]),
     ];
-    let mut talk = node.host(FENCING, wanted.clone()).await;
-    talk.until(&lasting, "RUNNING").await;
-    talk.until(&ending, "RUNNING").await;
+    let mut session = node.host(FENCING, wanted.clone()).await;
+    session.until(&lasting, "RUNNING").await;
+    session.until(&ending, "RUNNING").await;
 
     home.kill();
     let output = home.log(&ending, "main");
@@ -273,11 +273,11 @@ async fn a_killed_agent_adopts_what_runs_and_learns_what_ended() {
     eventually("it ends while nobody looks", || exit.exists()).await;
     home.start();
 
-    let mut talk = node.host(FENCING, wanted).await;
-    let report = talk.report().await;
+    let mut session = node.host(FENCING, wanted).await;
+    let report = session.report().await;
     assert!(report.full && report.seq == 1);
-    assert_eq!(talk.tasks[&lasting].status, "RUNNING");
-    let ended = &talk.tasks[&ending];
+    assert_eq!(session.tasks[&lasting].status, "RUNNING");
+    let ended = &session.tasks[&ending];
     assert_eq!(
         (ended.status.as_str(), container(ended, "main").exit_code),
         ("STOPPED", Some(7))
@@ -293,8 +293,8 @@ async fn a_task_that_ran_and_is_lost_is_not_started_again() {
     let task = task_id();
     let mut wanted = assignment(&task, vec![shell("main", "sleep 1000")]);
     wanted.known_status = "RUNNING".to_owned();
-    let mut talk = node.host(FENCING, vec![wanted]).await;
-    let ended = talk.until(&task, "STOPPED").await;
+    let mut session = node.host(FENCING, vec![wanted]).await;
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(ended.stop_code, "EssentialContainerExited");
     assert!(
         container(&ended, "main")
@@ -309,7 +309,7 @@ async fn a_task_whose_shim_was_killed_is_over() {
     let mut node = Node::start();
     let home = home(&node);
     let task = task_id();
-    let mut talk = node
+    let mut session = node
         .host(
             FENCING,
             vec![assignment(
@@ -321,7 +321,7 @@ async fn a_task_whose_shim_was_killed_is_over() {
             )],
         )
         .await;
-    talk.until(&task, "RUNNING").await;
+    session.until(&task, "RUNNING").await;
     let shim = text(
         &home
             .path()
@@ -334,7 +334,7 @@ async fn a_task_whose_shim_was_killed_is_over() {
         rustix::process::Signal::KILL,
     )
     .unwrap();
-    let ended = talk.until(&task, "STOPPED").await;
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(container(&ended, "main").exit_code, None);
     eventually("its process is ended too", || processes(&task).is_empty()).await;
 }
@@ -350,9 +350,9 @@ async fn a_check_runs_beside_its_process_also_while_no_agent_is_there() {
     main.environment
         .insert("COLOUR".to_owned(), "blue".to_owned());
     let wanted = vec![assignment(&task, vec![main])];
-    let mut talk = node.host(FENCING, wanted.clone()).await;
-    talk.until(&task, "RUNNING").await;
-    talk.until_health(&task, "UNHEALTHY").await;
+    let mut session = node.host(FENCING, wanted.clone()).await;
+    session.until(&task, "RUNNING").await;
+    session.until_health(&task, "UNHEALTHY").await;
 
     let said = home.path().join(format!("health/{task}-main.json"));
     assert!(text(&said).contains("blue"), "{}", text(&said));
@@ -367,14 +367,14 @@ async fn a_check_runs_beside_its_process_also_while_no_agent_is_there() {
     })
     .await;
     home.start();
-    let mut talk = node.host(FENCING, wanted.clone()).await;
-    assert!(talk.report().await.full);
-    assert_eq!(container(&talk.tasks[&task], "main").health, "HEALTHY");
+    let mut session = node.host(FENCING, wanted.clone()).await;
+    assert!(session.report().await.full);
+    assert_eq!(container(&session.tasks[&task], "main").health, "HEALTHY");
 
-    talk.assign(stopped(wanted[0].clone()));
-    let ended = talk.until(&task, "STOPPED").await;
+    session.assign(stopped(wanted[0].clone()));
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(container(&ended, "main").health, "", "what it said last");
-    talk.forget(FENCING + 1, &task);
+    session.forget(FENCING + 1, &task);
     eventually("no word of it is left", || {
         is_empty(&home.path().join("health"))
     })
@@ -391,16 +391,16 @@ async fn a_check_that_takes_too_long_has_failed_and_is_ended() {
         shell("main", "exec sleep 1000"),
         &format!("{mark} & {mark}"),
     );
-    let mut talk = node
+    let mut session = node
         .host(FENCING, vec![assignment(&task, vec![main])])
         .await;
-    talk.until_health(&task, "UNHEALTHY").await;
+    session.until_health(&task, "UNHEALTHY").await;
     let said = text(&home.path().join(format!("health/{task}-main.json")));
     assert!(
         said.contains("Health check exceeded timeout (1s)"),
         "{said}"
     );
-    // One run may be under way.
+    // One health check may still be running.
     let sleeping = mark.replace(' ', "\0");
     eventually("no run of it is left", || processes(&sleeping).is_empty()).await;
 }

@@ -1,4 +1,4 @@
-//! The conversation by what the nodes hear: finding another node, telling the next all over again, obeying and not obeying.
+//! Tests the agent's session from the nodes' side: failover, reporting again to the new node, and handling stale or rejecting messages.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use quorate_proto::agent as wire;
 use quorate_proto::agent::refused::Code;
 use tokio::time::Instant;
 
-use crate::agent::{FENCING, Home, assignment, container, eventually, shell, task_id, text};
-use crate::gateway::{Conversation, Node};
+use crate::agent::{FENCING, TestAgent, assignment, container, eventually, shell, task_id, text};
+use crate::gateway::{AgentSession, Node};
 
-fn home(nodes: &[&Node]) -> Home {
-    let mut home = Home::new(
+fn home(nodes: &[&Node]) -> TestAgent {
+    let mut home = TestAgent::new(
         RuntimeChoice::Process,
         &nodes.iter().map(|node| node.address).collect::<Vec<_>>(),
     );
@@ -19,27 +19,27 @@ fn home(nodes: &[&Node]) -> Home {
     home
 }
 
-/// A task that runs until it is stopped, on the agent that comes to `node` next.
-async fn sleeping(node: &mut Node) -> (String, Conversation) {
+/// Assigns a long-running task to the next agent that connects to `node`.
+async fn sleeping(node: &mut Node) -> (String, AgentSession) {
     let task = task_id();
     let wanted = assignment(&task, vec![shell("main", "sleep 1000")]);
-    let mut talk = node.host(FENCING, vec![wanted]).await;
-    talk.until(&task, "RUNNING").await;
-    (task, talk)
+    let mut session = node.host(FENCING, vec![wanted]).await;
+    session.until(&task, "RUNNING").await;
+    (task, session)
 }
 
 #[tokio::test]
 async fn an_agent_says_what_it_is_and_keeps_its_name() {
     let mut node = Node::start();
-    let mut home = Home::new(RuntimeChoice::Process, &[node.address]);
+    let mut home = TestAgent::new(RuntimeChoice::Process, &[node.address]);
     home.config
         .attributes
         .insert("rack".to_owned(), "r7".to_owned());
     (home.config.cpu, home.config.memory) = (Some(512), Some(256));
     home.config.reserved_ports = vec![22];
     home.start();
-    let talk = node.host(FENCING, Vec::new()).await;
-    let register = &talk.register;
+    let session = node.host(FENCING, Vec::new()).await;
+    let register = &session.register;
     assert_eq!(
         (register.cluster.as_str(), register.instance_id.as_str()),
         ("default", "")
@@ -78,11 +78,11 @@ async fn an_agent_says_what_it_is_and_keeps_its_name() {
     .await;
     home.kill();
     home.start();
-    let talk = node.visit().await;
+    let session = node.visit().await;
     assert_eq!(
         (
-            talk.register.instance_id.as_str(),
-            &talk.register.registration_token
+            session.register.instance_id.as_str(),
+            &session.register.registration_token
         ),
         (node.instance.as_str(), &token)
     );
@@ -98,19 +98,19 @@ async fn an_agent_leaves_a_dead_node_for_one_it_was_told_of() {
         &task,
         vec![shell("main", "echo start; exec sleep 1000")],
     )];
-    let mut talk = first.visit().await;
-    talk.welcome(&[first.address, second.address]);
-    talk.full_set(FENCING, wanted.clone());
-    talk.until(&task, "RUNNING").await;
+    let mut session = first.visit().await;
+    session.welcome(&[first.address, second.address]);
+    session.full_set(FENCING, wanted.clone());
+    session.until(&task, "RUNNING").await;
     drop(first);
     let since = Instant::now();
-    let mut talk = second.host(FENCING, wanted).await;
+    let mut session = second.host(FENCING, wanted).await;
     assert!(
         is_in_time(since.elapsed(), Duration::from_secs(2)),
         "took {:?}",
         since.elapsed()
     );
-    let report = talk.report().await;
+    let report = session.report().await;
     assert!(report.full && report.seq == 1 && report.tasks[0].status == "RUNNING");
     assert_eq!(text(&home.log(&task, "main")), "start\n");
 }
@@ -120,8 +120,8 @@ async fn an_agent_that_starts_again_finds_the_nodes_that_replaced_those_in_its_s
     let mut first = Node::start();
     let mut second = Node::start_for(first.instance.clone());
     let mut home = home(&[&first]);
-    let talk = first.visit().await;
-    talk.welcome(&[second.address]);
+    let session = first.visit().await;
+    session.welcome(&[second.address]);
     eventually("the nodes are on disk", || {
         text(&home.path().join("identity.json")).contains(&second.address.to_string())
     })
@@ -137,10 +137,10 @@ async fn an_agent_leaves_a_node_that_falls_silent() {
     let mut first = Node::start();
     let mut second = Node::start_for(first.instance.clone());
     let _home = home(&[&first]);
-    let mut talk = first.visit().await;
-    talk.welcome(&[first.address, second.address]);
-    talk.full_set(FENCING, Vec::new());
-    talk.report().await;
+    let mut session = first.visit().await;
+    session.welcome(&[first.address, second.address]);
+    session.full_set(FENCING, Vec::new());
+    session.report().await;
     first.fall_silent();
     let since = Instant::now();
     second.host(FENCING, Vec::new()).await;
@@ -156,11 +156,11 @@ async fn an_agent_takes_a_longer_interval_and_silence_from_a_heartbeat() {
     let mut first = Node::start();
     let mut second = Node::start_for(first.instance.clone());
     let _home = home(&[&first]);
-    let talk = first.visit().await;
+    let session = first.visit().await;
     first.fall_silent();
     let since = Instant::now();
-    talk.welcome(&[first.address, second.address]);
-    talk.say(wire::to_agent::Body::Heartbeat(wire::Heartbeat {
+    session.welcome(&[first.address, second.address]);
+    session.say(wire::to_agent::Body::Heartbeat(wire::Heartbeat {
         heartbeat_ms: 1000,
         silence_ms: 4000,
         ..wire::Heartbeat::default()
@@ -179,22 +179,22 @@ async fn reports_go_on_while_none_is_acknowledged() {
     let _home = home(&[&node]);
     let task = task_id();
     let wanted = vec![assignment(&task, vec![shell("main", "sleep 1000")])];
-    let mut talk = node.host(FENCING, wanted).await;
-    talk.acknowledges = false;
-    let first = talk.report().await;
+    let mut session = node.host(FENCING, wanted).await;
+    session.acknowledges = false;
+    let first = session.report().await;
     assert!(first.full && first.goes_on);
-    talk.until(&task, "RUNNING").await;
+    session.until(&task, "RUNNING").await;
 }
 
 #[tokio::test]
 async fn a_node_that_acknowledges_nothing_is_left_and_the_next_hears_everything() {
     let mut node = Node::start();
     let _home = home(&[&node]);
-    let mut talk = node.host(FENCING, Vec::new()).await;
-    talk.acknowledges = false;
-    talk.report().await;
-    let mut talk = node.host(FENCING, Vec::new()).await;
-    assert!(talk.report().await.full);
+    let mut session = node.host(FENCING, Vec::new()).await;
+    session.acknowledges = false;
+    session.report().await;
+    let mut session = node.host(FENCING, Vec::new()).await;
+    assert!(session.report().await.full);
 }
 
 #[tokio::test]
@@ -210,8 +210,8 @@ async fn tasks_go_on_and_end_by_the_rules_while_there_is_no_control_plane() {
             shell("side", "trap '' TERM; while true; do sleep 0.1; done"),
         ],
     )];
-    let mut talk = node.host(FENCING, wanted).await;
-    talk.until(&task, "RUNNING").await;
+    let mut session = node.host(FENCING, wanted).await;
+    session.until(&task, "RUNNING").await;
     drop(node);
     std::fs::write(
         home.log(&task, "main").with_file_name("work").join("go"),
@@ -229,14 +229,14 @@ async fn tasks_go_on_and_end_by_the_rules_while_there_is_no_control_plane() {
 async fn what_a_full_set_does_not_name_is_stopped() {
     let mut node = Node::start();
     let mut home = home(&[&node]);
-    let (task, _talk) = sleeping(&mut node).await;
+    let (task, _session) = sleeping(&mut node).await;
     home.kill();
     home.start();
-    // A node that has not yet heard of the assignment says nothing about it.
-    let mut talk = node.host(FENCING - 1, Vec::new()).await;
-    assert_eq!(talk.report().await.tasks[0].status, "RUNNING");
-    talk.full_set(FENCING, Vec::new());
-    let ended = talk.until(&task, "STOPPED").await;
+    // A lagging node's full set lacks the assignment, which must not stop the task.
+    let mut session = node.host(FENCING - 1, Vec::new()).await;
+    assert_eq!(session.report().await.tasks[0].status, "RUNNING");
+    session.full_set(FENCING, Vec::new());
+    let ended = session.until(&task, "STOPPED").await;
     assert_eq!(container(&ended, "main").exit_code, Some(143));
     let containers = home.path().join("containers");
     eventually("it is removed", || {
@@ -249,8 +249,8 @@ async fn what_a_full_set_does_not_name_is_stopped() {
 async fn a_superseded_agent_ends_and_leaves_its_tasks() {
     let mut node = Node::start();
     let mut home = home(&[&node]);
-    let (task, talk) = sleeping(&mut node).await;
-    talk.refuse(Code::Superseded);
+    let (task, session) = sleeping(&mut node).await;
+    session.refuse(Code::Superseded);
     assert_eq!(home.ended().await, 1);
     assert!(!home.path().join(format!("exits/{task}-main.json")).exists());
 }
@@ -259,13 +259,13 @@ async fn a_superseded_agent_ends_and_leaves_its_tasks() {
 async fn a_deregistered_agent_joins_anew_and_stops_what_it_ran() {
     let mut node = Node::start();
     let home = home(&[&node]);
-    let (_, talk) = sleeping(&mut node).await;
-    talk.refuse(Code::Inactive);
+    let (_, session) = sleeping(&mut node).await;
+    session.refuse(Code::Inactive);
     let again = node.visit().await;
     assert_eq!(again.register.instance_id, "");
     assert_ne!(
         again.register.registration_token,
-        talk.register.registration_token
+        session.register.registration_token
     );
     again.welcome_as("mi-fedcba98765432100", &[node.address]);
     again.full_set(1, Vec::new());

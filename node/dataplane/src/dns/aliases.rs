@@ -1,4 +1,4 @@
-//! The further names of services, which only the tasks of some security groups resolve. Pure.
+//! Resolves DNS aliases of services. An alias is visible only to the tasks in a given security group. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,9 +12,9 @@ use crate::table::{Change, Table};
 
 #[derive(Default)]
 pub(super) struct Aliases {
-    /// By the name and the group, then by service.
+    /// The aliased services, keyed by `"NAME GROUP"` and then by service.
     services: BTreeMap<(String, String), Name>,
-    /// The instance's, and the groups of the tasks in it.
+    /// This instance's subnet. `groups` holds the security groups of each task in that subnet.
     subnet: Option<Ipv4Net>,
     groups: BTreeMap<Ipv4Addr, Vec<String>>,
 }
@@ -62,7 +62,7 @@ impl Aliases {
         }
     }
 
-    /// The client's first group that has the name decides.
+    /// Resolves `name` for a client task, using the first of the client's security groups that defines the name.
     pub(super) fn resolve(
         &self,
         names: &Names,

@@ -1,4 +1,4 @@
-//! Relays a query, as it is, to the name servers of the machine. Nothing is cached.
+//! Forwards DNS queries unchanged to the machine's name servers. Responses are not cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,19 +16,20 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::respond::Transport;
 use super::tcp::{read_message, write_message};
 
-/// Just below the five seconds that clients wait.
+/// The overall timeout, just below the five seconds that clients wait.
 const QUERY_LIMIT: Duration = Duration::from_millis(4800);
-/// After this the next server is asked as well. Servers can differ in what they know, so the first gets time for a recursive lookup.
+/// The delay before the next server is also queried. Servers may know different names, so the first gets time for a recursive lookup.
 const SERVER_WAIT: Duration = Duration::from_secs(1);
-/// The same for a server that has left this name, or [`SILENT_NAMES`] names in a row, unanswered. It is still asked, which shows when it is back.
+/// The shorter delay for a server that has not answered for this name, or for [`SILENT_NAMES`] names in a row. That server is
+/// still queried, to detect its recovery.
 const SILENT_SERVER_WAIT: Duration = Duration::from_millis(50);
-/// One slow name does not make a server dead (RFC 2308, section 7.2).
+/// Unanswered names before a server counts as dead. One slow name is not enough (RFC 2308, section 7.2).
 const SILENT_NAMES: usize = 3;
-/// How often one query gives such a server the whole wait, in case it is only far away.
+/// How often an unresponsive server gets the full `SERVER_WAIT` again, in case it is only far away.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 /// Bounds the sockets that wait for an answer which no client needs any more.
 const LINGERING_MAX: usize = 256;
-/// As many as the C library uses.
+/// The maximum number of name servers, as in the C library.
 const SERVERS_MAX: usize = 3;
 /// The largest message that is taken over UDP.
 pub(super) const DATAGRAM_BYTES: usize = 4096;
@@ -58,13 +59,13 @@ pub(super) struct Forwarder {
 }
 
 struct Silence {
-    /// When it next gets the whole wait.
+    /// When the server next gets the full `SERVER_WAIT`.
     retry_at: Instant,
     names: BTreeSet<Vec<u8>>,
 }
 
 impl Forwarder {
-    /// The first response that is not a server's own failure, or else the last that is. The servers are asked in order.
+    /// Queries the servers in order. Returns the first response that is not a server failure, or else the last failure.
     pub(super) async fn forward(
         &self,
         servers: &[SocketAddr],
@@ -73,7 +74,7 @@ impl Forwarder {
     ) -> Option<Vec<u8>> {
         let (mut left, mut asked, mut failure) =
             (servers.iter().copied(), FuturesUnordered::new(), None);
-        // It follows the header, and ends with an empty label.
+        // The queried name follows the 12-byte header, and ends with an empty label.
         let name = Vec::from_iter(query.iter().copied().skip(12).take_while(|byte| *byte != 0));
         let deadline = Instant::now() + QUERY_LIMIT;
         self.silent
@@ -91,7 +92,7 @@ impl Forwarder {
                 Ok(None) => return failure,
                 Ok(Some(Some(response))) => {
                     if !is_failure(&response) {
-                        // A server that was only slow gets its place back when it answers. Each exchange holds a clone, which counts them.
+                        // Let pending queries finish, so that a slow server is cleared when it responds. The `Arc` count bounds them.
                         if !asked.is_empty() && Arc::strong_count(&self.silent) < LINGERING_MAX {
                             tokio::spawn(asked.count());
                         }
@@ -146,7 +147,7 @@ impl Forwarder {
     }
 }
 
-/// The codes at which the C library asks the next server.
+/// Whether the response has a code for which the C library would try the next server.
 fn is_failure(response: &[u8]) -> bool {
     let code = response
         .get(3)

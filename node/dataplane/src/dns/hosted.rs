@@ -1,4 +1,4 @@
-//! Answers from the hosted zones. Pure, but for the order of records.
+//! Answers DNS queries from Route 53 hosted zones. Does no I/O, and is deterministic except for the order of records.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +10,8 @@ use quorate_resources::route53::{
 };
 use rand::seq::SliceRandom as _;
 
-/// For the names of balancers and aliases: what fits 512 bytes, and how long a client may keep a dead instance.
+/// The maximum number of addresses for a load balancer or an alias, chosen to fit 512 bytes. The TTL below limits how long a
+/// client keeps a dead instance.
 const PROXY_ANSWERS: usize = 8;
 const PROXY_TTL_S: u32 = 5;
 
@@ -23,7 +24,8 @@ pub(super) struct Directory<'a> {
 }
 
 impl Directory<'_> {
-    /// `None` if no zone decides. A public zone may not be the delegated one, so inside the cluster it hides no record that it lacks.
+    /// Answers from the zone that contains `name`, or returns `None`. The Internet may delegate a public zone elsewhere, so a
+    /// client inside the cluster also gets `None` for records that a public zone lacks.
     pub(super) fn answer(
         &self,
         name: &str,
@@ -67,7 +69,7 @@ impl Directory<'_> {
                 )
             }
             _ if !is_complete => return None,
-            // The parent answers for this type (RFC 4035, section 3.1.4.1).
+            // DS records belong to the parent zone (RFC 4035, section 3.1.4.1).
             Lookup::Delegated(servers)
                 if query.query_type == RecordType::DS && servers.name == name =>
             {
@@ -124,7 +126,7 @@ impl Directory<'_> {
             .unwrap_or_default()
     }
 
-    /// An alias has the records of its target, and none if that is gone.
+    /// The DNS records of `set`. An alias yields its target's records, or nothing if the target is gone.
     fn records(&self, zone: &HostedZone, set: &RecordSet, owner: &Name) -> Vec<Record> {
         let next = |set: &&RecordSet| {
             self.zones.get(
@@ -158,9 +160,9 @@ impl Directory<'_> {
     }
 }
 
-/// The answers of a name that leads to proxies.
+/// Builds A records for a random sample of proxy addresses.
 pub(super) fn address_records(query: &Query, mut addresses: Vec<Ipv4Addr>) -> Vec<Record> {
-    // Agents can share a machine.
+    // Remove duplicates, because several agents can share a machine.
     addresses.sort_unstable();
     addresses.dedup();
     crate::random::draw(|generator| addresses.shuffle(generator));
@@ -181,7 +183,7 @@ fn wire_value(value: RecordValue) -> Option<RData> {
     Some(match value {
         RecordValue::A(address) => address.into(),
         RecordValue::Aaaa(address) => address.into(),
-        // The library builds only the tags that it knows.
+        // Encode CAA by hand, because hickory builds only the tags that it knows.
         RecordValue::Caa(flags, tag, value) => RData::Unknown {
             code: RecordType::CAA,
             rdata: NULL::with([&[flags, tag.len() as u8], tag.as_bytes(), &value].concat()),

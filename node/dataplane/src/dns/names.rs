@@ -1,4 +1,4 @@
-//! The endpoint table, indexed by DNS name. Pure.
+//! The endpoint table, indexed by DNS name. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -11,16 +11,16 @@ use crate::table::Change;
 /// The names of services, and their members.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Names {
-    /// By name, then whether it is a default name, then service.
+    /// Keyed by DNS name, whether it is a default name, and service.
     names: BTreeMap<(String, bool, String), Name>,
-    /// By service, then the member's label, then the key of its entry.
+    /// Keyed by service, the member's label, and its key in the endpoint table.
     members: BTreeMap<(String, String, String), Member>,
     zones: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Member {
-    /// Its own name is this and the name of its service.
+    /// The member's own DNS name is this label followed by its service's name.
     pub(super) label: String,
     pub(super) address: Ipv4Addr,
     is_healthy: bool,
@@ -29,7 +29,7 @@ pub(super) struct Member {
 }
 
 impl Names {
-    /// Follows the table.
+    /// Applies changes of the endpoint table.
     pub fn apply(&mut self, changes: &[Change]) {
         for Change { key, old, .. } in changes {
             match old {
@@ -99,14 +99,14 @@ impl Names {
             .map(|(_, member)| member)
     }
 
-    /// A service's healthy members, or all if none is, as Route 53 answers.
+    /// A service's healthy members, or all members if none is healthy, as in Route 53.
     pub(super) fn listed<'a>(&'a self, service: &'a Name) -> impl Iterator<Item = &'a Member> {
         let has_healthy = self.members(service, "").any(|one| one.is_healthy);
         self.members(service, "")
             .filter(move |one| one.is_healthy || !has_healthy)
     }
 
-    /// Whether a service's name ends in this one.
+    /// Whether any service's name is a subdomain of `name`.
     pub(super) fn has_below(&self, name: &str) -> bool {
         self.names.values().any(|one| {
             one.name

@@ -1,4 +1,4 @@
-//! Decides the response to one DNS message. Pure, but for the order of records.
+//! Builds the response to one DNS message. Does no I/O, and is deterministic except for the order of records.
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, SOA, SRV};
@@ -14,7 +14,7 @@ use super::names::{Member, Names};
 const UDP_PAYLOAD_BYTES: u16 = 1232;
 /// How long a resolver may remember that a name has no record. A service can appear at any moment.
 const NEGATIVE_TTL_S: u32 = 1;
-/// Before the name of a service with a stable address, it gives the members' own, as in Docker Swarm.
+/// `tasks.NAME` resolves to the members' addresses instead of the service's stable address, as in Docker Swarm.
 const MEMBERS_LABEL: &str = "tasks";
 
 /// How a message arrived.
@@ -25,7 +25,7 @@ pub(super) enum Transport {
 }
 
 pub(super) enum Decision {
-    /// It is malformed, or no query.
+    /// The message is malformed or is not a query.
     Drop,
     Respond(Vec<u8>),
     Forward(Box<Forward>),
@@ -33,18 +33,18 @@ pub(super) enum Decision {
 
 /// A query for the machine's resolver.
 pub(super) struct Forward {
-    /// The client's, or one for the name at the end of the CNAME records in `response`.
+    /// The client's query, or a query for the target of the last CNAME record in `response`.
     pub(super) query: Vec<u8>,
-    /// A failure so far.
+    /// The partial response. It has an error code until the resolver responds.
     response: Message,
     limit: usize,
 }
 
 impl Forward {
-    /// The response for the client, given the resolver's.
+    /// Builds the client's response from the upstream resolver's response.
     pub(super) fn finish(self, upstream: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let mut response = self.response;
-        // A service or a balancer can get such a name at any moment, and the root zone denies it for a day.
+        // Shorten the negative TTL of `.internal` names. The root zone denies them for a day, but a service can get one at any time.
         let is_internal = response.queries.iter().any(|query| {
             labels(query)
                 .last()
@@ -118,7 +118,8 @@ pub(super) fn decide(
     })
 }
 
-/// The names of services and balancers come before the hosted zones. In their domains, no wildcard record counts.
+/// Falls back to the hosted zones if no service or balancer answered. Wildcard records do not apply in the domains of services
+/// and balancers.
 fn or_hosted(
     found: Option<Found>,
     (directory, is_inside): (&Directory<'_>, bool),
@@ -144,7 +145,7 @@ fn or_hosted(
 
 type Answer<'a> = &'a dyn Fn(&Query, &mut Message) -> Option<ResponseCode>;
 
-/// Follows CNAME records. `None` if it ends at a name that is not the cluster's, which `query` then has.
+/// Follows CNAME records. Returns `None` if the chain leaves the cluster's names, and sets `query` to the external name.
 fn follow(answer: Answer<'_>, query: &mut Query, response: &mut Message) -> Option<ResponseCode> {
     for _ in 0..=CHAIN_MAX {
         let before = response.answers.len();
@@ -226,7 +227,7 @@ fn respond(
     })
 }
 
-/// Additional records go first. If the answers do not fit either, the client has to ask again by TCP.
+/// Encodes within `limit` bytes. Drops additional records first, and then truncates, so that the client retries over TCP.
 fn encode(mut response: Message, limit: usize) -> Option<Vec<u8>> {
     let fitting = |message: &Message| message.to_vec().ok().filter(|bytes| bytes.len() <= limit);
     fitting(&response).or_else(|| {
@@ -235,7 +236,7 @@ fn encode(mut response: Message, limit: usize) -> Option<Vec<u8>> {
     })
 }
 
-/// RFC 2308, section 3: a response without answers names the zone, and says how long it holds.
+/// Adds the zone's SOA record to a response without answers, for negative caching (RFC 2308, section 3).
 fn add_soa(query: &Query, zone: Name, response: &mut Message) {
     let section = match query.query_type {
         _ if is_answered(query, response) => {
@@ -244,7 +245,7 @@ fn add_soa(query: &Query, zone: Name, response: &mut Message) {
         RecordType::SOA if zone == query.name => &mut response.answers,
         _ => &mut response.authorities,
     };
-    // The other numbers are for secondary servers, which there are none of.
+    // The serial and the timers matter only to secondary servers, and there are none.
     let soa = SOA::new(
         zone.clone(),
         Name::root(),
@@ -257,7 +258,7 @@ fn add_soa(query: &Query, zone: Name, response: &mut Message) {
     section.push(Record::from_rdata(zone, NEGATIVE_TTL_S, RData::SOA(soa)));
 }
 
-/// CNAME records may have led to the name.
+/// Whether the response has a record for the query's name, and not only CNAME records that lead to it.
 fn is_answered(query: &Query, response: &Message) -> bool {
     response
         .answers
@@ -285,7 +286,7 @@ fn labels(query: &Query) -> Vec<String> {
         .collect()
 }
 
-/// `None` if the name is not the cluster's.
+/// Answers a query for a service's name. Returns `None` if the name does not belong to the cluster.
 fn answer(names: &Names, query: &Query, response: &mut Message) -> Option<Found> {
     let labels = labels(query);
     // The longest suffix that is a service or a zone decides.
@@ -329,7 +330,7 @@ fn fill(
             .extend((query.query_type == RecordType::A).then(|| address(member, ttl)));
         return true;
     }
-    let is_whole = prefix.is_empty()
+    let lists_all_members = prefix.is_empty()
         || prefix == MEMBERS_LABEL && services.iter().any(|one| one.stable_address != 0);
     let with_ttl = |ttl: fn(&wire::Name) -> Option<u32>| {
         services
@@ -350,7 +351,7 @@ fn fill(
                 RData::A(A(service.stable_address.into())),
             ));
         }
-        (RecordType::A, Some((service, ttl)), _) if is_whole => {
+        (RecordType::A, Some((service, ttl)), _) if lists_all_members => {
             // Tasks that publish ports on one machine share its address.
             let distinct: std::collections::BTreeMap<_, _> = names
                 .listed(service)
@@ -367,7 +368,7 @@ fn fill(
         }
         _ => {}
     }
-    is_whole
+    lists_all_members
         || !services.is_empty() && matches!(prefix, "_tcp" | "_udp")
         || services.iter().any(|service| {
             names

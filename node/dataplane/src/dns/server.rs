@@ -21,7 +21,7 @@ use super::tcp;
 use crate::proxy::ProxiedNames;
 use crate::table::{Change, Table};
 
-/// Queries that wait for the machine's resolver. Beyond that they fail at once, and the cluster's own names are still answered.
+/// The maximum number of forwarded queries in flight. Further forwards fail at once, but cluster names are still answered.
 const FORWARDS_MAX: usize = 512;
 const CONNECTIONS_MAX: usize = 128;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ pub(crate) struct Server {
 struct View {
     names: Names,
     aliases: super::aliases::Aliases,
-    /// The instance's subnet and Docker's bridge.
+    /// The networks that may send queries: the instance's subnet and Docker's bridge.
     clients: Vec<Ipv4Net>,
     resolv_conf: String,
 }
@@ -107,7 +107,7 @@ impl Server {
     fn decide(&self, query: &[u8], peer: SocketAddr, transport: Transport) -> Decision {
         let (view, names) = (self.view.read(), self.proxied.read());
         let directory = Directory {
-            // As RFC 6761 asks. Probes rely on it, because it needs no other server.
+            // `localhost` is answered here, as RFC 6761 asks. Probes query it because it needs no upstream server.
             proxied: &|name| {
                 let alias = match peer.ip() {
                     IpAddr::V4(client) => view.aliases.resolve(&view.names, name, client),
@@ -123,7 +123,7 @@ impl Server {
         decide((&view.names, &directory), query, transport)
     }
 
-    /// The file is read each time, so a change to it holds at once. An entry for this server itself would loop.
+    /// Forwards a query. `resolv.conf` is read each time, so changes apply at once. This server's own address is skipped to avoid a loop.
     async fn forward(&self, pending: Box<Forward>, transport: Transport) -> Option<Vec<u8>> {
         let (path, own) = {
             let view = self.view.read();
@@ -149,7 +149,7 @@ impl Server {
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>, mut stop: watch::Receiver<()>) {
         let (mut forwards, mut buffer) = (JoinSet::new(), vec![0; DATAGRAM_BYTES]);
         let mut is_stopping = false;
-        // The socket gets its share of queries as long as it is open, and it is open as long as a forward needs it.
+        // Keep serving while forwards are pending: they hold the socket open, so the kernel still sends it a share of the queries.
         while !(is_stopping && forwards.is_empty()) {
             let (length, peer) = tokio::select! {
                 biased;
@@ -191,7 +191,7 @@ impl Server {
                 biased;
                 Some(_) = connections.join_next() => {}
                 accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, peer)) if self.is_client(peer) => drop(connections.spawn(Arc::clone(&self).converse(stream, peer))),
+                    Ok((stream, peer)) if self.is_client(peer) => drop(connections.spawn(Arc::clone(&self).serve_connection(stream, peer))),
                     Ok(_) => {}
                     Err(_) => sleep(ACCEPT_RETRY).await,
                 },
@@ -202,7 +202,7 @@ impl Server {
         connections.join_all().await;
     }
 
-    async fn converse(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
+    async fn serve_connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
         let server = &*self;
         tcp::serve(stream, |query| async move {
             match server.decide(&query, peer, Transport::Tcp) {

@@ -1,4 +1,4 @@
-//! DNS over TCP, as RFC 7766 has it.
+//! DNS over TCP (RFC 7766).
 
 use std::io;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A connection is closed if a query takes longer to arrive, or a response to leave.
+/// The timeout for reading a query or writing a response.
 pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(10);
 const PIPELINED_MAX: usize = 16;
 
-/// Answers a connection's queries as they become ready, so that a slow one holds up no other. It ends at one without a response.
+/// Answers pipelined queries concurrently, so that a slow query does not block others. Closes the connection if a query gets no response.
 pub(super) async fn serve<F: Future<Output = Option<Vec<u8>>>>(
     stream: TcpStream,
     respond: impl Fn(Vec<u8>) -> F,
@@ -33,7 +33,7 @@ pub(super) async fn serve<F: Future<Output = Option<Vec<u8>>>>(
     {}
 }
 
-/// Over TCP a message follows its length.
+/// Reads one length-prefixed message.
 pub(super) async fn read_message(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut message = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut message).await?;

@@ -1,4 +1,4 @@
-//! Queries against a table, without sockets.
+//! Tests DNS queries against an endpoint table, without sockets.
 #![allow(clippy::unwrap_used)]
 
 use hickory_proto::op::{Message, Query, ResponseCode};
@@ -98,7 +98,7 @@ fn directory(zones: &Zones) -> Directory<'_> {
     }
 }
 
-/// `None` if it is forwarded.
+/// Returns the response, or `None` if the query would be forwarded.
 fn ask(names: &Names, name: &str, kind: RecordType, transport: Transport) -> Option<Message> {
     match decide(
         (names, &directory(&Zones::default())),

@@ -1,4 +1,4 @@
-//! Gets a response to one request, from another target if that is safe.
+//! Sends one HTTP request to a target, and retries at another target when that is safe.
 
 use std::error::Error as _;
 use std::io::ErrorKind;
@@ -17,7 +17,7 @@ use super::frontend::Frontend;
 use super::group::{Affinity, Group, Lease, Settings};
 use super::pool::Sender;
 
-/// A request that fails at its targets is sent to no more than this many. It is also Service Connect's two retries.
+/// The maximum number of targets that receive a failing request. This matches Service Connect's two retries.
 const SENDS_MAX: usize = 3;
 
 /// A target and a connection to it, for one request.
@@ -47,6 +47,7 @@ impl Exchange {
     }
 }
 
+/// The retry state of one request.
 pub(super) struct Attempts<'a> {
     pub(super) connection: &'a Connection,
     pub(super) frontend: &'a Frontend,
@@ -60,13 +61,13 @@ pub(super) struct Attempts<'a> {
     pub(super) tried: Vec<u64>,
 }
 
-/// Whether a target can turn down a request so that it is sent again: HTTP/2 by refusing the stream, an alias's task by 503.
+/// Whether a target can decline a request and cause a retry: with HTTP/2 by refusing the stream, and with Service Connect by a 503.
 pub(super) fn can_be_declined(frontend: &Frontend, settings: &Settings) -> bool {
     settings.is_http2 || frontend.ingress.is_none()
 }
 
 impl Attempts<'_> {
-    /// Tries again if nothing was sent, if the target declined, or if the request is safe, has no body and got no response.
+    /// Sends the request. Retries if nothing was sent, if the target declined, or if a safe request without a body got no response.
     pub(super) async fn send(
         &mut self,
         head: Parts,
@@ -75,7 +76,7 @@ impl Attempts<'_> {
         let is_safe = self.upload.is_none() && head.method.is_safe();
         let spare =
             (is_safe || can_be_declined(self.frontend, self.settings)).then(|| head.clone());
-        // RFC 9110, section 9.2.2: the task may have done a part of the work before it answered 503.
+        // Retry a 503 only if the method is idempotent, because the task may have done part of the work (RFC 9110, section 9.2.2).
         let (upload, retries_unavailable) = (
             self.upload,
             self.frontend.ingress.is_none() && head.method.is_idempotent(),
@@ -137,7 +138,8 @@ impl Attempts<'_> {
         Err(StatusCode::BAD_GATEWAY)
     }
 
-    /// Returns whether the error speaks against the target. A connection that it closed while that was idle does not, and a sticky client stays.
+    /// Records an error, and returns whether the target is at fault. A stale pooled connection is no fault, so a sticky client
+    /// keeps its target.
     fn count_error(&self, error: &hyper::Error, is_reused: bool) -> bool {
         self.group.metrics.errors.increment(1);
         let cause = error
@@ -176,14 +178,15 @@ impl Attempts<'_> {
         self.group.pick(self.settings, Affinity::None, &self.tried)
     }
 
-    /// A connection, and whether it has been used before.
+    /// Returns a connection to the current target, and whether it came from the pool.
     async fn connect(&self, can_repeat: bool) -> Result<(Sender, bool), StatusCode> {
         let (shared, origin, lease) = (
             &self.connection.shared,
             self.connection.origin(self.frontend),
             &self.lease,
         );
-        // Service Connect's clients share connections, and differ in their security groups. A balancer's have failed their checks by them.
+        // Check security groups before using the pool, because Service Connect clients with different groups share connections.
+        // For a load balancer, a blocked target has already failed its health checks.
         if self.frontend.ingress.is_none() || !lease.is_routable() {
             dial::check_groups(shared, lease.address, &origin, Type::STREAM)
                 .map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
@@ -228,7 +231,7 @@ impl Attempts<'_> {
     }
 }
 
-/// RFC 9113, section 8.7: the stream was refused, or came after the last one that a GOAWAY accepts.
+/// Whether the target did not process the request: it refused the stream, or a GOAWAY excluded it (RFC 9113, section 8.7).
 fn is_unprocessed(error: &hyper::Error) -> bool {
     http2_cause(error).is_some_and(|cause| {
         cause.is_remote()

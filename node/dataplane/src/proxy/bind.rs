@@ -11,8 +11,9 @@ use super::sockets::Port;
 
 const BACKLOG: i32 = 4096;
 
-/// `overlapping` are this process's sockets on the same port, where one side has the wildcard address. Linux allows that only with
-/// `SO_REUSEPORT`, which is set for just this moment: with it, the kernel spreads connections over every program that sets it too.
+/// Binds `port`. `overlapping` are this process's sockets on the same port, where one side has the wildcard address. Linux allows
+/// that overlap only with `SO_REUSEPORT`. The option is set only during the bind, because the kernel would otherwise share
+/// connections with any other program that sets it.
 pub(super) fn bind(port: Port, overlapping: &[&Socket]) -> io::Result<Socket> {
     let kind = if port.is_udp {
         Type::DGRAM
@@ -43,8 +44,9 @@ pub(super) fn bind(port: Port, overlapping: &[&Socket]) -> io::Result<Socket> {
     result.map(|()| socket)
 }
 
-/// Linux remembers that the last socket to bind a TCP port had `SO_REUSEPORT`, and then admits more without looking at the others. Binding one
-/// without the option ends that, and only an IPv6 socket does not conflict. On a kernel without IPv6 this does nothing.
+/// Keeps other programs from sharing `port`. If the last socket to bind a TCP port had `SO_REUSEPORT`, Linux admits more such
+/// sockets without checking the existing sockets. A bind without the option resets that state, and only an IPv6 socket can bind
+/// without a conflict. On a kernel without IPv6, this does nothing.
 pub(super) fn end_sharing(port: Port) {
     let _ = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|socket| {
         socket.set_only_v6(true)?;

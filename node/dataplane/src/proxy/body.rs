@@ -1,4 +1,4 @@
-//! The bodies of requests and responses. The start of a request's can be kept, to send it to another target.
+//! The bodies of HTTP requests and responses. The start of a request body can be buffered, so that the request can be retried.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ const KEPT_MAX_BYTES: usize = 64 << 10;
 pub(super) type BodyError = Box<dyn Error + Send + Sync>;
 pub(super) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
-/// A peer's body. hyper ends one without an error at `RST_STREAM(NO_ERROR)`, so a part would pass for the whole.
+/// A received body that reports truncation as an error. hyper itself treats `RST_STREAM(NO_ERROR)` as a normal end.
 pub(super) struct PeerBody {
     body: Incoming,
     is_http2: bool,
@@ -104,23 +104,23 @@ impl Body for Payload {
     }
 }
 
-/// A request's body, as all attempts to send it share it.
+/// A request body, shared by all attempts to send the request.
 pub(super) struct Upload {
     source: Mutex<Source>,
     length: Option<u64>,
-    /// Of its HTTP/2 stream.
+    /// The idle tracking of the request's HTTP/2 stream.
     activity: Option<Arc<Activity>>,
-    /// Notified when the client has sent all of it.
+    /// Notified when the client has sent the whole body.
     pub(super) ended: Notify,
 }
 
 struct Source {
     body: PeerBody,
-    /// All that was read; absent if that is not kept.
+    /// The bytes read so far, for a retry; `None` if they are not buffered.
     kept: Option<Vec<u8>>,
-    /// The number of the only reader that may read.
+    /// The current attempt. Readers of earlier attempts get an error.
     attempt: u32,
-    /// Set while that reader waits for the client.
+    /// Set while the current reader waits for the client.
     waiting: Option<Waker>,
     is_ended: bool,
     is_broken: bool,
@@ -135,7 +135,7 @@ pub(super) struct UploadReader {
 }
 
 impl Upload {
-    /// Also returns the body for the first attempt.
+    /// Wraps `body`, and also returns the payload for the first attempt.
     pub(super) fn new(
         body: PeerBody,
         is_kept: bool,
@@ -167,7 +167,7 @@ impl Upload {
         })
     }
 
-    /// The whole body again, if its start was kept. The attempt before it fails.
+    /// Returns the body for a retry, if all bytes read so far were buffered. The previous attempt's reader then fails.
     pub(super) fn replay(self: &Arc<Self>) -> Option<Payload> {
         let mut source = self.source.lock();
         let replayed = source.kept.clone().filter(|_| !source.is_broken)?;

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::stream::Stream;
 
-/// How long input is discarded: in all, and without a byte.
+/// The total time to discard input before closing. `LINGER_IDLE_LIMIT` ends the wait early if no input arrives.
 const LINGER_LIMIT: Duration = Duration::from_secs(30);
 const LINGER_IDLE_LIMIT: Duration = Duration::from_secs(2);
 const HEAD_TIMED_OUT: &[u8] =
@@ -21,7 +21,7 @@ pub(super) enum Ending {
     Failed,
 }
 
-/// `is_close_delimited`: only the close tells the client where the last response ends.
+/// Closes the connection. `is_close_delimited` means that only the close marks the end of the last response.
 pub(super) async fn close(mut stream: Stream, ending: Ending, is_close_delimited: bool) {
     if ending == Ending::Failed && is_close_delimited {
         return stream.reset();

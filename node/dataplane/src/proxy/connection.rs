@@ -23,13 +23,13 @@ use super::{Shared, http, tunnel};
 use crate::security::{Distance, Party, Policy, TCP};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// TCP's first retransmission timeout.
+/// How long a rejected connection waits for a security rule to be replaced. This is TCP's first retransmission timeout.
 const RULE_REPLACEMENT: Duration = Duration::from_secs(1);
 
 /// What a listening socket or an alias serves.
 #[derive(Clone)]
 pub(super) struct Served {
-    /// Read again for each request.
+    /// The current listeners, which are loaded again for each request.
     pub(super) hosts: Arc<ArcSwap<VirtualHosts>>,
     /// Cancelled when its last listener, or the alias, is deleted.
     pub(super) closed: CancellationToken,
@@ -43,19 +43,19 @@ pub(super) struct Connection {
     /// The token of a listener that lets the client in.
     pub(super) admitted_by: u64,
     pub(super) tls: Option<Session>,
-    /// The client of an alias.
+    /// The client's identity for security groups. Set only for a Service Connect alias.
     party: Option<Party>,
-    /// Counts it against the limit of connections.
-    pub(super) seat: Arc<OwnedSemaphorePermit>,
+    /// Counts this connection against the connection limit.
+    pub(super) permit: Arc<OwnedSemaphorePermit>,
 }
 
-/// Takes a connection to `listener`, or else to an alias. `None` if the client is not let in, or wants no alias that it can see.
+/// Starts serving a connection to `listener`, or else to a Service Connect alias. `None` if the client is rejected or cannot see the alias.
 pub(super) async fn open(
     shared: Arc<Shared>,
     listener: Option<Served>,
     stream: TcpStream,
     peer: SocketAddrV4,
-    seat: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> Option<()> {
     let (_, socket, client) = (stream.set_nodelay(true), SockRef::from(&stream), *peer.ip());
     let party = listener
@@ -90,9 +90,9 @@ pub(super) async fn open(
         admitted_by,
         tls,
         party,
-        seat: Arc::new(seat),
+        permit: Arc::new(permit),
     };
-    // Each kind runs as a task of its own size, which is most of an idle connection's memory.
+    // Spawn a separate future for each protocol, because the future's size is most of an idle connection's memory.
     if hosts.first().is_http {
         tokio::spawn(http::serve(connection, stream));
     } else {
@@ -101,8 +101,10 @@ pub(super) async fn open(
     Some(())
 }
 
-/// Terraform replaces a rule by removing it and then adding the new one. AWS drops a SYN in between, and the client's next one gets through.
-/// Here the connection exists already, so it waits as long and is checked again.
+/// Runs a security group check, and retries once after a delay if a rule was just removed.
+///
+/// Terraform replaces a rule by removing it and then adding the new rule. AWS drops a SYN in between, and the client's
+/// retransmission gets through. Here the connection is already accepted, so the delay imitates that retransmission.
 pub(super) async fn admit<T>(shared: &Shared, check: impl Fn(&Policy) -> Option<T>) -> Option<T> {
     {
         let policy = shared.policy.read();
@@ -190,7 +192,7 @@ impl Connection {
                     group.metrics.connections.increment(1);
                     return Some((lease, stream));
                 }
-                // A refusal by security groups concerns this client alone.
+                // Do not eject the target: a security group rejection affects only this client.
                 Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
                 Err(error) => lease.eject(error.kind()),
             }

@@ -1,4 +1,4 @@
-//! The cookies that keep a client with a target group and a target. Pure.
+//! Sticky sessions: the cookies that keep a client with the same target group and target. This module does no I/O.
 //!
 //! One cookie serves all groups of a host. Its value is a list of `GROUP-TARGET-TIME` in hexadecimal, newest first. The proxy compares the time
 //! with the group's current duration, so the cookie itself always lasts a week, as on AWS.
@@ -29,10 +29,10 @@ struct Entry {
     at_ms: u64,
 }
 
-/// One of the proxy's cookies, as a request has it.
+/// One of the proxy's cookies, parsed from a request.
 struct Cookie {
     entries: Vec<Entry>,
-    /// The value that release 16aaf3d set: the token of a group or a target.
+    /// A value in the format of release 16aaf3d: only the hash of a group or a target.
     token: Option<u64>,
     now: Timestamp,
 }
@@ -50,7 +50,7 @@ fn split(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((pair[..at].trim_ascii(), pair[at + 1..].trim_ascii()))
 }
 
-/// `*` stands for any cookie of the application.
+/// Whether a cookie's name matches `wanted`, where `*` matches any cookie of the application.
 fn is_named(name: &[u8], wanted: &str) -> bool {
     name == wanted.as_bytes() || wanted == "*" && !name.starts_with(OF_TARGET.as_bytes())
 }
@@ -91,7 +91,7 @@ impl Cookie {
             .filter(move |one| self.now_ms().saturating_sub(one.at_ms) < u64::from(seconds) * 1000)
     }
 
-    /// Sets it with a new entry for the group. `forms` are pairs of a suffix of the name and further attributes.
+    /// Sets the cookie with a new entry for the group. Each of `forms` is a name suffix and extra cookie attributes.
     fn write(
         &self,
         headers: &mut HeaderMap,
@@ -202,7 +202,7 @@ impl<'a> TargetCookie<'a> {
         self.target.map_or(Affinity::None, Affinity::Token)
     }
 
-    /// Every response of a session renews it, with the target that answered.
+    /// Sets the cookie to the target that responded. Every response of a session renews the cookie.
     pub(super) fn write(&self, response: &mut HeaderMap, target: u64, is_tls: bool) {
         let Some(wanted) = self.of_application else {
             return self

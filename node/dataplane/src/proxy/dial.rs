@@ -15,13 +15,13 @@ use super::stream::Stream;
 use super::{PROXY_MARK, Shared, tls};
 use crate::security::{Party, TCP, UDP};
 
-/// ALB's, once for the connection and once for the TLS handshake.
+/// ALB's connect timeout. It applies separately to the TCP connection and to the TLS handshake.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
-/// For the connection while another target can be tried. It allows for one lost SYN.
+/// The shorter connect timeout used while another target can be tried. It allows for one lost SYN.
 const HURRIED_LIMIT: Duration = Duration::from_millis(2500);
 /// How long a machine may leave data unacknowledged before it counts as dead.
 const ACKNOWLEDGEMENT_LIMIT: Duration = Duration::from_secs(3);
-/// How many targets one request or connection tries. A machine that died may have had several.
+/// The maximum number of targets that one request or connection tries. A dead machine may have had several targets.
 pub(super) const ATTEMPTS_MAX: usize = 16;
 
 /// On whose behalf a connection is opened.
@@ -37,7 +37,7 @@ pub(super) struct Options {
     pub(super) is_tls: bool,
     pub(super) is_http2: bool,
     pub(super) sends_proxy_header: bool,
-    /// The kernel's limit also ends a connection whose target is alive but does not read, so it suits only requests that fit a window.
+    /// Sets `TCP_USER_TIMEOUT`. That also closes a connection whose target is alive but not reading, so the request must fit a receive window.
     pub(super) detects_dead_machine: bool,
     pub(super) connect_limit: Duration,
     pub(super) handshake_limit: Duration,
@@ -101,7 +101,7 @@ pub(super) fn socket(
     check_groups(shared, target, origin, kind)?;
     let socket = Socket::new(Domain::IPV4, kind.nonblocking(), None)?;
     if shared.policy.read().is_task(*target.ip()) {
-        // Without the right to mark, this machine is not on the task network, and the connection fails by itself.
+        // Setting the mark fails only on a machine that is not on the task network, where the connection fails anyway.
         let _ = socket.set_mark(PROXY_MARK);
     }
     Ok(socket)
@@ -134,7 +134,7 @@ pub(super) async fn connect(
         .unwrap_or_else(|elapsed| Err(elapsed.into()));
     let stream = result.map_err(|error| {
         io::Error::other(format!(
-            "TLS 1.2 or 1.3 with ECDHE and an AEAD cipher is needed: {error}"
+            "the TLS handshake failed (the target must support TLS 1.2 or 1.3 with ECDHE and an AEAD cipher): {error}"
         ))
     })?;
     Ok(Stream::Tls(Box::new(stream.into())))

@@ -34,7 +34,7 @@ use super::watched::Activity;
 /// A request body of this size fits any receive window.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
 
-/// An HTTP/2 stream's activity, and its idle timeout. An HTTP/1 request has those of its connection.
+/// An HTTP/2 stream's activity and idle timeout. `None` for HTTP/1, which uses the connection's timer.
 type StreamTimer = Option<(Arc<Activity>, Duration)>;
 
 async fn idle(timer: &StreamTimer) {
@@ -46,12 +46,12 @@ async fn idle(timer: &StreamTimer) {
 
 /// The body of a response. The target stays leased until it is dropped.
 pub(super) struct Reply {
-    /// See `Activity::requests`.
+    /// A clone of `Activity::requests`, which counts the request as in flight until the body is dropped.
     pub(super) request: Option<Arc<()>>,
     body: Payload,
     exchange: Option<Exchange>,
     timer: StreamTimer,
-    /// The idle timeout and the end of the target's drain, once the body has had to wait.
+    /// Fires at the idle timeout or at the end of the target's drain. It is created when the body first has to wait.
     deadline: Option<BoxFuture<'static, ()>>,
 }
 
@@ -129,7 +129,7 @@ pub(super) struct Received {
     pub(super) now: Timestamp,
 }
 
-/// Gives the request back if the action has no target for it.
+/// Forwards a request to a target. Returns the request as the error if the action has no target for it.
 pub(super) async fn forward(
     client: &Client,
     frontend: &Frontend,
@@ -182,7 +182,7 @@ pub(super) async fn forward(
     let (mut response, exchange) = match answered {
         Some(Ok((response, sender))) => (response, attempts.into_exchange(sender)),
         Some(Err(status)) => return Ok(own(frontend, status)),
-        // An HTTP/2 target may be meant to answer while the request is open.
+        // Blame a slow client only with HTTP/1. An HTTP/2 target may be expected to respond while the request is still open.
         None if !settings.is_http2 && upload.is_some_and(|it| it.is_waiting_for_client()) => {
             return Ok(own(frontend, StatusCode::REQUEST_TIMEOUT));
         }
@@ -210,7 +210,7 @@ fn count_response(frontend: &Frontend, group: &Group, status: StatusCode, took: 
     }
 }
 
-/// Turns the target's response into the client's, which streams the body or switches protocols.
+/// Converts the target's response into the response for the client, which streams the body or switches protocols.
 fn relay(
     client: &Client,
     frontend: &Frontend,
@@ -239,7 +239,7 @@ fn relay(
     }
 }
 
-/// Turns the head into the target's. Returns the client's side of a WebSocket, and the kind of connection that the request needs.
+/// Rewrites the request head for the target. Returns the client's WebSocket upgrade, if any, and the connection options.
 fn prepare(
     client: &Client,
     frontend: &Frontend,
@@ -287,7 +287,7 @@ fn prepare(
     )
 }
 
-/// As in ECS, it runs from the end of the request, so that a long upload is not cut.
+/// Waits for the request timeout. As in ECS, it starts at the end of the request body, so that a long upload is not cut off.
 async fn request_timeout(upload: Option<&Arc<Upload>>, limit: Duration) {
     if let Some(upload) = upload {
         upload.ended.notified().await;
@@ -303,10 +303,10 @@ fn switch(
     mut response: Response<Incoming>,
     lease: Lease,
 ) -> Response<Reply> {
-    let (upstream, activity, seat) = (
+    let (upstream, activity, permit) = (
         hyper::upgrade::on(&mut response),
         Arc::clone(&client.activity),
-        Arc::clone(&client.connection.seat),
+        Arc::clone(&client.connection.permit),
     );
     activity.is_upgraded.store(true, Ordering::Relaxed);
     tokio::spawn(async move {
@@ -318,7 +318,7 @@ fn switch(
                 () = lease.expired.cancelled() => {}
             }
         }
-        drop((seat, lease));
+        drop((permit, lease));
     });
     headers::set_websocket(response.headers_mut());
     response.map(|_| Reply::from(Payload::default()))

@@ -1,7 +1,7 @@
-//! Follows the requests in a client's HTTP/1 stream, for two things that hyper does not tell: that a head is incomplete, and that one had
-//! both `Content-Length` and `Transfer-Encoding`. hyper alone frames what is forwarded. Pure.
+//! Scans a client's HTTP/1 byte stream for two conditions that hyper does not report: an incomplete request head, and a head with
+//! both `Content-Length` and `Transfer-Encoding`. The scan only observes. hyper alone parses the requests that are forwarded.
 
-/// Enough for the name of either header and a length.
+/// How many bytes of each line are kept: enough for either header's name and a length.
 const LINE_KEPT: usize = 64;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Framing {
         )
     }
 
-    /// Returns whether the bytes did more than continue a head. A client that only does that counts as idle.
+    /// Scans `bytes` and returns whether they count as activity. Bytes that only continue an unfinished head do not count.
     pub(super) fn scan(&mut self, mut bytes: &[u8]) -> bool {
         let mut has_advanced = false;
         while !bytes.is_empty() {

@@ -42,7 +42,7 @@ impl Forward {
         }
     }
 
-    /// A group by weight.
+    /// Chooses a target group according to the weights.
     pub(super) fn choose(&self) -> Option<&Arc<Group>> {
         match &self.groups[..] {
             [(only, 1..)] => Some(only),
@@ -50,7 +50,7 @@ impl Forward {
         }
     }
 
-    /// For a protocol without cookies.
+    /// Chooses a target group for a protocol without cookies. Stickiness is based on the client's address.
     pub(super) fn choose_for(&self, client: IpAddr) -> Option<&Arc<Group>> {
         self.stickiness_s.map_or_else(
             || self.choose(),
@@ -76,7 +76,7 @@ pub(super) enum ForwardedFor {
     Remove,
 }
 
-/// What only a balancer's listener has.
+/// The settings that a load balancer's listener has and a Service Connect alias lacks.
 pub(super) struct Ingress {
     pub(super) party: Party,
     is_internal: bool,
@@ -84,7 +84,7 @@ pub(super) struct Ingress {
     pub(super) drops_invalid_headers: bool,
     pub(super) logs: bool,
     pub(super) port: HeaderValue,
-    /// Set on every response.
+    /// Headers to set on every response.
     pub(super) response_headers: Vec<(HeaderName, HeaderValue)>,
     /// The names of the request headers for the TLS version and the cipher suite, if they are enabled.
     pub(super) tls_headers: Option<[HeaderName; 2]>,
@@ -93,19 +93,19 @@ pub(super) struct Ingress {
 }
 
 pub(super) struct Frontend {
-    /// Of the balancer or the alias.
+    /// The name of the load balancer or the alias.
     pub(super) name: String,
-    /// Of the balancer, and its hash. Empty and 0 for an alias.
+    /// The load balancer's ARN; `token` is its hash. They are empty and 0 for an alias.
     pub(super) arn: String,
     pub(super) token: u64,
-    /// Absent for Service Connect.
+    /// The load balancer's response counters; `None` for Service Connect.
     pub(super) tally: Option<Arc<Tally>>,
     pub(super) port: u16,
     pub(super) is_http: bool,
     pub(super) has_http2: bool,
     pub(super) tls: Option<quorate_pki::ServerConfigs>,
     pub(super) is_tls13_only: bool,
-    /// Zero is none, for all three.
+    /// The idle timeout. For this and the next two limits, zero means no limit.
     pub(super) idle_limit: Duration,
     pub(super) request_limit: Duration,
     pub(super) age_limit: Duration,
@@ -121,12 +121,12 @@ pub(super) struct Compiler<'a> {
     /// Where this instance's connections to targets come from.
     pub(super) source: Ipv4Addr,
     pub(super) challenges: Arc<[Certificate]>,
-    /// A balancer of each group that a compiled listener forwards to.
+    /// For each target group, a load balancer that forwards to it.
     pub(super) users: BTreeMap<String, Party>,
 }
 
 impl Compiler<'_> {
-    /// The listener, and what keeps it from serving all its names.
+    /// Compiles a listener. Also returns a problem if one of its certificates is unusable.
     pub(super) fn listener(
         &mut self,
         balancer: &Balancer,
@@ -318,7 +318,7 @@ fn tls_headers(listener: &Listener) -> [HeaderName; 2] {
 
 impl Frontend {
     pub(super) fn of_alias(alias: &wire::Alias, targets: &mut Targets) -> Self {
-        // A group alone has the alias to itself, whatever its deployment's share.
+        // A single group gets all traffic, whatever its deployment's weight.
         let groups = alias.groups.iter().map(|(name, weight)| {
             (
                 targets.group(name),

@@ -1,4 +1,4 @@
-//! A target group at run time: its settings, its targets, and the choice of one for a request.
+//! A target group at run time: its settings, its targets, and the load-balancing algorithm that picks a target for each request.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddrV4};
@@ -20,12 +20,12 @@ use super::telemetry::GroupMetrics;
 use crate::security::Party;
 use quorate_resources::elbv2::ProtocolVersion;
 
-/// How long a target that could not be connected to is passed over, while there are others.
+/// How long a target is skipped (ejected) after a failed connect, as long as other targets exist.
 const EJECTION: Duration = Duration::from_secs(5);
-/// The same after a timeout, since each new try delays a request. A health check that passes ends either.
+/// The longer ejection after a timeout, because each new attempt delays a request. A passing health check ends either ejection.
 const LONG_EJECTION: Duration = Duration::from_secs(60);
-/// Service Connect's outlier detection: so many failed requests in a row within the span eject a target for that span, times the number of
-/// its ejections since it last answered.
+/// Service Connect's outlier detection. This many consecutive failures within `OUTLIER_SPAN` eject a target. The ejection lasts
+/// that span times the number of ejections since the target's last success.
 const OUTLIER_FAILURES: u32 = 5;
 const OUTLIER_SPAN: Duration = Duration::from_secs(30);
 const OUTLIER_SPANS_MAX: u32 = 10;
@@ -50,20 +50,20 @@ pub(super) enum Stickiness {
 
 #[derive(Clone, Default)]
 pub(super) struct Settings {
-    /// Absent for Service Connect.
+    /// The target group's definition; `None` for Service Connect.
     pub(super) record: Option<TargetGroup>,
-    /// The balancer that forwards to it, as whom health checks connect.
+    /// The load balancer that forwards to this group. Health checks use its security groups.
     pub(super) balancer: Option<Party>,
     pub(super) is_tls: bool,
     pub(super) is_http2: bool,
     pub(super) sends_proxy_header: bool,
     pub(super) stickiness: Stickiness,
     pub(super) ejects_outliers: bool,
-    /// What is still open at the end of the deregistration delay is cut.
+    /// Whether connections that are still open after the deregistration delay are closed.
     pub(super) ends_drains: bool,
     /// The connections to a target that turns unhealthy are reset.
     resets_unhealthy: bool,
-    /// With a smaller number or percentage of healthy targets, all get traffic.
+    /// The minimum count and percentage of healthy targets. Below either, the group fails open and all targets get traffic.
     healthy_min: (usize, usize),
     is_least_outstanding: bool,
     is_random: bool,
@@ -120,7 +120,7 @@ impl Settings {
         }
     }
 
-    /// Those of a Service Connect group.
+    /// The settings of a Service Connect group.
     pub(super) fn of_alias(is_http2: bool) -> Self {
         Self {
             is_http2,
@@ -159,10 +159,10 @@ impl Settings {
 
 /// One target.
 pub(super) struct Backend {
-    /// The id of its task or row.
+    /// The id of the target's task, or of its row if it was registered by hand.
     pub(super) owner: String,
     pub(super) address: SocketAddrV4,
-    /// Stands for it in cookies.
+    /// A hash of `owner` that identifies the target in cookies.
     pub(super) token: u64,
     pub(super) checks: Mutex<Checks>,
     pub(super) pool: Pool,
@@ -183,7 +183,7 @@ struct Times {
     ejected_until: Option<Instant>,
     /// The failed requests in a row, and the time of the first.
     failures: Option<(u32, Instant)>,
-    /// The ejections as an outlier in a row, and the end of the last. No health check ends it.
+    /// The number of consecutive outlier ejections, and when the last ends. A health check does not end an outlier ejection.
     outlier: Option<(u32, Instant)>,
 }
 
@@ -204,7 +204,7 @@ impl Backend {
         }
     }
 
-    /// Changes what is known of its health.
+    /// Updates the target's health check state, and with it whether the target gets traffic.
     pub(super) fn update(&self, change: impl FnOnce(&mut Checks)) {
         let mut checks = self.checks.lock();
         change(&mut checks);
@@ -293,7 +293,7 @@ impl Backend {
     }
 }
 
-/// The use of a target. Its drain waits until all are dropped.
+/// Marks a target as in use by one request or connection. A drain waits until all leases are dropped.
 pub(super) struct Lease(Arc<Backend>);
 
 impl std::ops::Deref for Lease {
@@ -310,7 +310,7 @@ impl Drop for Lease {
     }
 }
 
-/// What a client would like to stay with.
+/// How a sticky client's preferred target is identified.
 #[derive(Clone, Copy)]
 pub(super) enum Affinity {
     None,
@@ -328,7 +328,7 @@ pub(super) struct Group {
     pub(super) token: u64,
     pub(super) settings: ArcSwap<Settings>,
     pub(super) metrics: GroupMetrics,
-    /// A target is leased and removed under this lock, so none is leased after its removal.
+    /// Targets are leased and removed under this lock, so a removed target is never leased.
     members: Mutex<Members>,
 }
 
@@ -396,7 +396,7 @@ impl Group {
         }
     }
 
-    /// A target that is not among those `tried`, by their tokens. It is healthy, unless too few are.
+    /// Picks a target whose token is not in `tried`. Only healthy targets qualify, unless the group fails open.
     pub(super) fn pick(
         &self,
         settings: &Settings,

@@ -1,4 +1,4 @@
-//! What the proxy reads from and changes in the heads of requests and responses. Pure.
+//! What the proxy reads from and changes in the heads of requests and responses. Does no I/O.
 
 use std::borrow::Cow;
 use std::net::SocketAddrV4;
@@ -24,8 +24,8 @@ pub(super) const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id
 const TRACE_MAX_BYTES: usize = 7 << 10;
 const HOPS_MAX: usize = 30;
 
-/// Leaves exactly one `Host`, the one that rules see; false if the request has none or several, or it is no host.
-pub(super) fn settle_host(head: &mut Parts, local: SocketAddrV4) -> bool {
+/// Normalizes the request to the single `Host` header that rules match. Returns false if the host is missing, repeated or invalid.
+pub(super) fn normalize_host(head: &mut Parts, local: SocketAddrV4) -> bool {
     let stated = head
         .uri
         .authority()
@@ -46,7 +46,7 @@ pub(super) fn settle_host(head: &mut Parts, local: SocketAddrV4) -> bool {
     hosts.next().is_some_and(is_host) && hosts.next().is_none()
 }
 
-/// In lower case, without the port and the final dot.
+/// The request's host name in lower case, without the port and the final dot.
 pub(super) fn host_name(headers: &HeaderMap) -> Cow<'_, str> {
     let host = headers
         .get(HOST)
@@ -88,7 +88,7 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
             .flat_map(|value| value.split(','))
             .map(str::trim)
         {
-            // Rules were matched against the host.
+            // Keep `Host`, because rules were matched against it.
             if !name.eq_ignore_ascii_case("host") {
                 headers.remove(name);
             }
@@ -110,7 +110,7 @@ pub(super) fn set_websocket(headers: &mut HeaderMap) {
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
 }
 
-/// RFC 9110, section 8.6. hyper takes a repeated length, and one in a 204, which HTTP/2 clients do not.
+/// Normalizes `Content-Length` (RFC 9110, section 8.6). hyper accepts a repeated length and a length in a 204, but HTTP/2 clients do not.
 pub(super) fn repair_length(headers: &mut HeaderMap, status: http::StatusCode) {
     let Entry::Occupied(mut length) = headers.entry(CONTENT_LENGTH) else {
         return;
@@ -130,7 +130,7 @@ pub(super) fn repair_length(headers: &mut HeaderMap, status: http::StatusCode) {
     }
 }
 
-/// Turns a client's head into the one for a target. `client` is its address as a header value.
+/// Rewrites a client's request head for the target. `client` is the client's address as a header value.
 pub(super) fn prepare(
     head: &mut Parts,
     frontend: &Frontend,
@@ -138,7 +138,7 @@ pub(super) fn prepare(
     tls: Option<Session>,
 ) {
     let headers = &mut head.headers;
-    // A client has to name it in `Connection`, and gRPC servers require it.
+    // Keep `TE: trailers`, which gRPC servers require. Clients must list it in `Connection`, so it would be removed as hop-by-hop.
     let trailers = headers.remove(TE).filter(|value| value == "trailers");
     remove_hop_by_hop(headers);
     headers.remove(EXPECT);
@@ -233,7 +233,7 @@ fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
     }
 }
 
-/// Starts a trace, or adds this hop to the client's.
+/// Sets `X-Amzn-Trace-Id`: starts a trace, or adds this hop to the client's trace.
 pub(super) fn trace(headers: &mut HeaderMap, now_s: i64, random: [u8; 12]) {
     let given = headers
         .get(TRACE_ID)
@@ -278,7 +278,7 @@ pub(super) fn has_too_many_hops(headers: &HeaderMap) -> bool {
         > HOPS_MAX
 }
 
-/// `None` if the result is no header value. What a placeholder inserts is not expanded again.
+/// Builds a redirect's `Location`; `None` if it is not a valid header value. Inserted values are not expanded again.
 pub(super) fn location(
     redirect: &Redirect,
     head: &Parts,

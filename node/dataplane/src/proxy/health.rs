@@ -1,4 +1,6 @@
-//! Active health checks. Every ingress instance checks every target and routes by its own verdict, so it needs no control plane for that.
+//! Active health checks. Every ingress instance checks every target and routes by its own *verdict* (healthy or unhealthy), so
+//! routing does not depend on the control plane. Verdicts that are reported to the control plane count as *votes* on the target's
+//! health.
 
 use std::io::ErrorKind;
 use std::net::SocketAddrV4;
@@ -26,16 +28,16 @@ const EMPTY_MESSAGE: &[u8] = &[0; 5];
 /// ELB's reason code, and its description.
 pub(super) type Failure = (&'static str, String);
 
-/// The description of a failure on which this proxy abstains.
+/// The failure description for an unreachable machine. The proxy then abstains from the vote on the target's health.
 pub(super) const UNREACHABLE: &str = "The load balancer does not reach the target's machine";
 
 fn is_unreachable(result: &Result<(), Failure>) -> bool {
     result.as_ref().is_err_and(|(_, text)| text == UNREACHABLE)
 }
 
-/// What is known of one target's health. Pure.
+/// What is known of one target's health. Does no I/O.
 pub(super) struct Checks {
-    /// The cluster's verdict, which counts until this proxy has one.
+    /// The cluster's verdict, which is used until this proxy has its own verdict.
     is_replicated_healthy: bool,
     pub(super) verdict: Option<Result<(), Failure>>,
     was_healthy: bool,
@@ -44,7 +46,7 @@ pub(super) struct Checks {
     /// The number of results since the target's machine was last out of reach.
     since_unreachable: u32,
     counted_at: Instant,
-    /// Absent while a check runs.
+    /// When the next check is due; `None` while a check runs.
     due_at: Option<Instant>,
 }
 
@@ -68,7 +70,7 @@ impl Checks {
     }
 
     pub(super) fn set_replicated(&mut self, is_healthy: bool) {
-        // The scheduler may now stop the tasks that this one replaces.
+        // Adopt the cluster's new healthy verdict, because the scheduler may now stop the tasks that this target replaces.
         if is_healthy && !self.is_replicated_healthy && !self.is_healthy() {
             (self.verdict, self.streak) = (None, 0);
         }
@@ -86,7 +88,7 @@ impl Checks {
         } else {
             self.since_unreachable.saturating_add(1)
         };
-        // A vote against the target needs a whole threshold of failures with its machine in reach.
+        // Vote against the target only after a full threshold of failures during which its machine was reachable.
         if self.since_unreachable < group.unhealthy_threshold_count {
             result = result.map_err(|(reason, _)| (reason, UNREACHABLE.to_owned()));
         }
@@ -96,7 +98,7 @@ impl Checks {
             (Ok(()), _) | (Err(_), Some(Err(_))) => 0,
             (Err(_), _) => group.unhealthy_threshold_count,
         };
-        // The early checks of a new target count against it no faster than the interval.
+        // A new target is checked more often, but at most one failure per interval counts.
         if self.was_healthy || began >= self.counted_at + interval {
             (self.streak, self.counted_at) = (self.streak + 1, began);
         }
@@ -141,7 +143,7 @@ pub(super) async fn check(shared: Arc<Shared>, settings: Arc<Settings>, backend:
     .await;
     let mut result =
         result.unwrap_or_else(|_| Err(("Target.Timeout", "Request timed out".to_owned())));
-    // A check with TLS takes three round trips. On a slower line than that allows, a healthy target would fail.
+    // A check with TLS takes three round trips. On a link too slow for that, even a healthy target would fail.
     let round_trip_max = limit / 3;
     let has_answered = answered_at.is_some_and(|at| at <= began + round_trip_max);
     if let Err((_, description)) = &mut result
@@ -161,12 +163,12 @@ pub(super) async fn check(shared: Arc<Shared>, settings: Arc<Settings>, backend:
     backend.update(|checks| checks.record(result, group, began));
 }
 
-/// Any other owner is a target that was registered by hand, whose machine is not known.
+/// Whether the target is a task. Other targets were registered by hand, and their machines are unknown.
 fn is_task_id(owner: &str) -> bool {
     owner.len() == 32 && owner.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
-/// Whether the target's machine answers a ping, or accepts or refuses a connection. `has_answered` is about the target's own port.
+/// Whether the target's machine responds to a ping or a TCP connect. `has_answered` says whether the target's own port responded.
 async fn reaches_machine(shared: &Shared, target: SocketAddrV4, has_answered: bool) -> bool {
     let gateway = shared.policy.read().gateway_for(*target.ip());
     // At another site, a router or some other device may answer for a machine's private address. Only the machine answers on the task network.
@@ -204,7 +206,7 @@ async fn ping(machine: std::net::Ipv4Addr) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Sets `answered_at` once the connection is accepted, or has failed for a reason other than the network.
+/// Runs one check. Sets `answered_at` once the connection is accepted, or has failed for a reason other than the network.
 async fn probe(
     shared: &Shared,
     settings: &Settings,
@@ -220,7 +222,7 @@ async fn probe(
     };
     let how = dial::Options {
         is_tls: group.health_check_protocol == Protocol::Https,
-        // The check's own timeout covers both.
+        // The check's overall timeout covers the connect and the handshake.
         connect_limit: Duration::MAX,
         handshake_limit: Duration::MAX,
         ..dial::Options::of(settings)
@@ -303,7 +305,7 @@ fn probe_request(
     }
 }
 
-/// `codes` is like `200,300-399`.
+/// Whether `code` is in a list such as `200,300-399`.
 fn is_among(code: u16, codes: &str) -> bool {
     codes.split(',').any(|part| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));

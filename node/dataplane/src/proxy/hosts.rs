@@ -1,4 +1,4 @@
-//! The listeners behind one socket, and the choice among them by SNI or `Host`. Pure.
+//! Virtual hosting: when several load balancers share a port, chooses the listener by SNI or `Host`. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -8,16 +8,17 @@ use http::{HeaderMap, Method};
 use quorate_resources::shared_ports::{HostName, NameSource};
 
 use super::frontend::Frontend;
-use super::rules::{Condition, Facts, Router};
+use super::rules::{Condition, RequestFields, Router};
 use crate::security::{Distance, Policy};
 
-/// Whom a name belongs to.
+/// The owner of a host name. An index refers to `VirtualHosts::frontends`.
 #[derive(Clone, Copy)]
 enum Owner {
     Listener(usize),
-    /// An internal balancer beside public ones, by a rule or a certificate. Such a name can be guessed, or be a public one too.
+    /// An internal balancer that shares the port with public balancers, and has the name from a rule or a certificate. Outsiders
+    /// can guess such a name, and it may also be a public name.
     Guessable(usize),
-    /// By a record of a private zone, which only the cluster sees.
+    /// A listener that has the name from a record in a private zone, which only the cluster can see.
     Private(usize),
     /// A balancer without a listener on this socket.
     Absent,
@@ -25,19 +26,19 @@ enum Owner {
 }
 
 pub(super) struct VirtualHosts {
-    /// At least one, in the order of precedence. All have the same protocol.
+    /// The listeners in order of precedence. The list is never empty, and all have the same protocol.
     pub(super) frontends: Vec<Arc<Frontend>>,
     names: Router<Owner>,
-    /// Without those of [`Owner::Guessable`] and [`Owner::Private`].
+    /// `names` without the [`Owner::Guessable`] and [`Owner::Private`] entries.
     public_names: Router<Owner>,
-    /// Whether unknown names go to the first.
+    /// Whether unknown names go to the first listener.
     has_default: bool,
-    /// Set on a gateway port: what the clients have connected to.
+    /// For a gateway port: the stable address that clients connected to before NAT.
     pub(super) stable_address: Option<SocketAddrV4>,
 }
 
 impl VirtualHosts {
-    /// For a socket that belongs to one listener or alias.
+    /// Creates the hosts for a socket that belongs to a single listener or alias.
     pub(super) fn single(frontend: Arc<Frontend>, stable_address: Option<SocketAddrV4>) -> Self {
         Self {
             frontends: vec![frontend],
@@ -48,7 +49,8 @@ impl VirtualHosts {
         }
     }
 
-    /// `absent` are the DNS names, public records and tagged names of the other balancers. `recorded` have records of their own.
+    /// Creates the hosts for a shared socket. `absent` holds the DNS names, public records and tagged names of the other
+    /// balancers. `recorded` holds the names that have their own DNS records.
     pub(super) fn shared(
         listeners: Vec<(Arc<Frontend>, BTreeSet<HostName>)>,
         absent: impl Iterator<Item = HostName>,
@@ -100,8 +102,8 @@ impl VirtualHosts {
         self.frontends.iter().find(|one| one.token == token)
     }
 
-    /// `None` for a guessable name from the LAN: a router may have put its own address on a public request, and the client may as well mean
-    /// the internal balancer.
+    /// The owner of `host` for this client. Returns `None` for a guessable name from the LAN, which is ambiguous: the request may
+    /// come from the Internet through a router's NAT, or from a LAN client that wants the internal balancer.
     fn owner(&self, host: &str, distance: impl FnOnce() -> Distance) -> Option<Owner> {
         match route(&self.names, host) {
             owner @ Owner::Guessable(_) => match distance() {
@@ -131,7 +133,7 @@ impl VirtualHosts {
         }
     }
 
-    /// The listener for a request; `None` if it was meant for none of these. `by_sni` is the token of the one that the handshake named.
+    /// Chooses the listener for a request; `None` if it is misdirected. `by_sni` is the token of the listener that the TLS handshake named.
     pub(super) fn choose(
         &self,
         headers: &HeaderMap,
@@ -142,7 +144,7 @@ impl VirtualHosts {
         if !self.names.has_rules() {
             return Some(first);
         }
-        // A tunnel or another proxy on an instance brings requests from anywhere.
+        // Do not trust a forwarded request: a tunnel or another proxy on an instance can bring requests from anywhere.
         let distance = || match distance() {
             Distance::Cluster
                 if headers.contains_key("x-forwarded-for") || headers.contains_key("forwarded") =>
@@ -155,7 +157,7 @@ impl VirtualHosts {
             Owner::Listener(at) | Owner::Guessable(at) | Owner::Private(at) => {
                 self.frontends.get(at)
             }
-            // With another port, the request has passed that balancer already, and an application has kept its `Host`.
+            // Reject only if `Host` names this port. Otherwise an application has relayed the request and kept the original `Host`.
             Owner::Absent
                 if super::headers::host_port(headers, first.tls.is_some()) == first.port =>
             {
@@ -168,7 +170,8 @@ impl VirtualHosts {
         }
     }
 
-    /// A listener that lets the client in. A task's firewall cannot see which balancer is behind a stable address, so its egress rules apply here.
+    /// Finds a listener that admits the client. Also applies a task's egress rules, because its firewall cannot tell which
+    /// balancer a stable address leads to.
     pub(super) fn admitting(
         &self,
         policy: &Policy,
@@ -185,7 +188,7 @@ impl VirtualHosts {
     }
 }
 
-/// As in DNS, a wildcard record does not cover a name that has a record of its own.
+/// Builds the name lookup. As in DNS, a wildcard record does not cover a name that has its own record.
 fn router(ranked: &[(HostName, Owner)], recorded: &BTreeSet<String>) -> Router<Owner> {
     let rule = |name: &String, owner| (vec![Condition::Host(vec![name.clone()])], owner);
     let is_wildcard_record =
@@ -210,7 +213,7 @@ fn router(ranked: &[(HostName, Owner)], recorded: &BTreeSet<String>) -> Router<O
 }
 
 fn route(names: &Router<Owner>, host: &str) -> Owner {
-    let facts = Facts {
+    let facts = RequestFields {
         host,
         path: "",
         query: "",

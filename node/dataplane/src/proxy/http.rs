@@ -32,18 +32,18 @@ use super::frontend::{Action, Frontend};
 use super::parking::Http1;
 use super::pool::{HEADER_LIST_BYTES, STREAM_WINDOW_BYTES};
 use super::records::Redirect;
-use super::rules::{Facts, normalized};
+use super::rules::{RequestFields, normalized};
 use super::stream::Stream;
 use super::watched::{Activity, Watched};
 use super::{headers, telemetry};
 use crate::security::TCP;
 
-/// The first bytes of the connection preface.
+/// The first bytes of the HTTP/2 connection preface.
 const HTTP2_START: &[u8] = b"PRI ";
-/// ALB's, and that of Service Connect's proxy.
+/// The limits on concurrent HTTP/2 streams, which match ALB and Service Connect's proxy.
 const STREAMS_MAX: u32 = 128;
 const ALIAS_STREAMS_MAX: u32 = 1024;
-/// So many uploads of a connection can wait for their targets before they hold up the others.
+/// How many uploads on one connection can stall at their targets before they block the other uploads.
 const STALLED_UPLOADS_MAX: u32 = 16;
 /// How long after the idle timeout the connection stays open, for the 504 of a request that was waiting.
 const LAST_RESPONSE_LIMIT: Duration = Duration::from_secs(1);
@@ -53,12 +53,12 @@ const TOO_MANY_HOPS: u16 = 463;
 
 pub(super) struct Client {
     pub(super) connection: Connection,
-    /// Its address, ready for `X-Forwarded-For`.
+    /// The client's address, formatted for `X-Forwarded-For`.
     pub(super) address: HeaderValue,
-    /// Tells waiting requests of the idle timeout.
+    /// Notifies waiting requests when the idle timeout fires.
     pub(super) timed_out: Notify,
     pub(super) activity: Arc<Activity>,
-    /// The token of the last listener that let it in, whose timeouts apply.
+    /// The token of the last listener that admitted this client. That listener's timeouts apply.
     listener: AtomicU64,
     is_http2: AtomicBool,
     is_close_delimited: AtomicBool,
@@ -104,7 +104,7 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
             Ok::<_, Infallible>(response)
         })
     });
-    // Not hyper-util's automatic choice, with which every HTTP/1 connection is as large as one of HTTP/2.
+    // Avoid hyper-util's automatic detection, which makes every HTTP/1 connection as large as an HTTP/2 connection.
     if is_http2 {
         let is_alias = client.frontend().ingress.is_none();
         let mut serving = Box::new(
@@ -154,7 +154,7 @@ async fn drive<C: Future<Output = hyper::Result<()>>>(
     shut_down: fn(Pin<&mut C>),
 ) -> Ending {
     let ended = |result: C::Output| result.map_or(Ending::Failed, |()| Ending::Complete);
-    // A task of its own, so that a request does not poll the timers.
+    // The timers run in a separate task, so that requests do not poll them.
     let watching = Arc::clone(&client);
     let mut ending = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
         watching.until_ending().await
@@ -226,7 +226,7 @@ impl Client {
             .cloned()
     }
 
-    /// On a shared port, the connection may have been let in by another balancer.
+    /// Whether `frontend` admits this client. On a shared port, another balancer may have admitted the connection.
     async fn is_admitted_by(&self, frontend: &Frontend) -> bool {
         if self.listener.load(Ordering::Relaxed) == frontend.token {
             return true;
@@ -250,7 +250,7 @@ impl Client {
                 () = self.connection.shared.retired.cancelled() => {}
                 () = sleep(age_limit), if !age_limit.is_zero() => {}
             }
-            // Closing an idle HTTP/1 connection could meet a request on its way. Its next response closes it instead.
+            // Closing an idle HTTP/1 connection could race with a new request, so the next response closes it instead.
             if !self.is_http2.load(Ordering::Relaxed) {
                 std::future::pending::<()>().await;
             }
@@ -263,7 +263,7 @@ impl Client {
     }
 }
 
-/// A response of the proxy itself.
+/// Builds a plain-text response that the proxy generates itself.
 pub(super) fn own(frontend: &Frontend, status: StatusCode) -> Response<Reply> {
     fixed(
         frontend,
@@ -303,7 +303,7 @@ async fn respond(client: &Client, request: Request<Incoming>) -> Response<Reply>
         .needs_hyper
         .store(has_body, Ordering::Relaxed);
     let is_valid = is_well_formed(&head, &client.activity)
-        && headers::settle_host(&mut head, connection.local);
+        && headers::normalize_host(&mut head, connection.local);
     let chosen = client.listener_for(&head);
     let (is_misdirected, frontend) = (
         chosen.is_none(),
@@ -383,7 +383,7 @@ fn log_response(
     connection.shared.access_log.write(entry);
 }
 
-/// What hyper leaves undone for HTTP/2 and HTTP/1.0.
+/// Adapts the response to the client's HTTP version, in the cases that hyper does not handle for HTTP/2 and HTTP/1.0.
 fn fit_to_client(
     client: &Client,
     response: &mut Response<Reply>,
@@ -430,7 +430,7 @@ fn log_entry(connection: &Connection, frontend: &Frontend, head: &Parts) -> serd
 /// The status of a request that a balancer does not route.
 fn refusal(connection: &Connection, frontend: &Frontend, head: &Parts) -> Option<StatusCode> {
     frontend.ingress.as_ref()?;
-    // With TLS, the handshake has offered HTTP/2.
+    // With TLS, the handshake has already offered HTTP/2, so the request is accepted.
     if head.version == Version::HTTP_2 && !frontend.has_http2 && connection.tls.is_none() {
         Some(StatusCode::HTTP_VERSION_NOT_SUPPORTED)
     } else if head.method == Method::TRACE {
@@ -467,7 +467,7 @@ async fn act(
                 }
             }
         };
-        // The group may have lost its traffic and its targets since the request was routed.
+        // Route again if the configuration has changed: the group may have lost its weight and its targets in the meantime.
         match client
             .connection
             .served
@@ -497,7 +497,7 @@ fn redirect(frontend: &Frontend, to: &Redirect, head: &Parts) -> Response<Reply>
     response
 }
 
-/// The only transfer coding is a single `chunked`, without a length beside it.
+/// Validates the method, path and framing. The only allowed transfer coding is a single `chunked`, without `Content-Length`.
 fn is_well_formed(head: &Parts, activity: &Activity) -> bool {
     let mut codings = head.headers.get_all(TRANSFER_ENCODING).iter();
     let is_framed = codings.next().is_none_or(|coding| {
@@ -510,7 +510,8 @@ fn is_well_formed(head: &Parts, activity: &Activity) -> bool {
         && (head.uri.path().starts_with('/') || head.uri.path() == "*")
 }
 
-/// `None` if `..` leads the path out of a rule. Targets differ in whether they resolve it, so either rule could be bypassed.
+/// Finds the request's action. Returns `None` if `..` leads the path out of a rule. Only some targets resolve `..`, so either
+/// rule could be bypassed.
 fn route<'a>(frontend: &'a Frontend, head: &Parts, client: &Client) -> Option<&'a Action> {
     let (router, path) = (&frontend.router, head.uri.path());
     if !router.has_rules() {
@@ -518,7 +519,7 @@ fn route<'a>(frontend: &'a Frontend, head: &Parts, client: &Client) -> Option<&'
     }
     let (host, resolved) = (headers::host_name(&head.headers), normalized(path));
     let action_of = |path| {
-        router.route(&Facts {
+        router.route(&RequestFields {
             host: &host,
             path,
             query: head.uri.query().unwrap_or_default(),
@@ -536,7 +537,7 @@ fn route<'a>(frontend: &'a Frontend, head: &Parts, client: &Client) -> Option<&'
     Some(action)
 }
 
-/// The answer to an HTTP-01 challenge of the cluster's own orders. Any other is the application's.
+/// The response to an ACME HTTP-01 challenge for one of the cluster's certificates. Other challenges go to the application.
 fn challenge(frontend: &Frontend, head: &Parts) -> Option<String> {
     let token = head
         .uri

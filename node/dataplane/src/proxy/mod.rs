@@ -1,5 +1,7 @@
 //! The proxy: load balancers' listeners and Service Connect's aliases, served from the endpoint table.
 //!
+//! A *frontend* is a compiled listener or alias. A *token* is a stable hash that identifies a load balancer, a target group or a target.
+//!
 //! ```text
 //! table --> records --> ports --> hosts --> frontend (rules, TLS) <-- connection --> http --> forward --> attempts --> pool --> dial --> target
 //!       --> targets --> group (choice, leases) <-- health
@@ -73,26 +75,26 @@ use crate::traffic::Tallies;
 
 /// The firewall sends connections to [`VIRTUAL_RANGE`] to this port of the gateway.
 pub const CONNECT_PORT: u16 = 6575;
-/// Where the addresses of Service Connect aliases are.
+/// The address range of Service Connect aliases.
 pub const VIRTUAL_RANGE: &str = "240.0.0.0/5";
-/// On connections to tasks. The firewall gives them the source address that tasks admit.
+/// The socket mark on the proxy's connections to tasks. The firewall gives marked connections a source address that tasks accept.
 pub const PROXY_MARK: u32 = 0x0001_0000;
 const CONNECTIONS_MAX: usize = 100_000;
 const CHECKS_EVERY: Duration = Duration::from_millis(200);
 const IDLE_TICK: Duration = Duration::from_secs(1);
 const MAINTENANCE_EVERY: Duration = Duration::from_millis(500);
 
-/// What connections need of the proxy. Whoever takes both locks takes `policy` first.
+/// The proxy state that all connections share. Lock order: `policy` before `names`.
 struct Shared {
     policy: RwLock<Policy>,
     names: Arc<RwLock<ProxiedNames>>,
     access_log: AccessLog,
-    seats: Arc<Semaphore>,
-    /// Each UDP flow holds a clone, which counts them over all listeners.
+    permits: Arc<Semaphore>,
+    /// Each UDP flow holds a clone, so the reference count is the number of flows across all listeners.
     flows: Arc<()>,
     /// Cancelled when a successor has taken over.
     retired: CancellationToken,
-    /// The same, without a lock.
+    /// Mirrors `retired`, and can be read without a lock.
     is_retired: AtomicBool,
 }
 
@@ -104,12 +106,12 @@ pub(crate) struct Proxy {
     targets: Targets,
     tallies: Tallies,
     sockets: Sockets,
-    /// By their keys in the table.
+    /// The ingress instances, by their keys in the endpoint table.
     ingress: BTreeMap<String, Ingress>,
     aliases: BTreeMap<String, Aliases>,
     /// What is wrong with the configuration, by the ARN of the balancer.
     problems: BTreeMap<String, String>,
-    /// Or why this machine cannot hold the address.
+    /// For each floating address, the running election or the reason why this machine cannot hold the address.
     floating: BTreeMap<Ipv4Addr, Result<Candidacy, String>>,
     verdicts: Vec<Verdict>,
     checked_at: Instant,
@@ -122,7 +124,7 @@ impl Proxy {
             policy: RwLock::default(),
             names: Arc::default(),
             access_log: AccessLog::new(directory),
-            seats: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             flows: Arc::default(),
             retired: CancellationToken::new(),
             is_retired: false.into(),
@@ -153,7 +155,7 @@ impl Proxy {
         self.sockets.all()
     }
 
-    /// New targets come first and removed ones last, so that a group that is in use is never empty in between.
+    /// Applies changes of the endpoint table. Targets are added first and removed last, so that a group in use is never briefly empty.
     pub(crate) fn apply(&mut self, changes: &[Change], table: &Table) {
         self.shared.policy.write().apply(changes, table);
         let (own, mut is_stale, mut removed) = (
@@ -210,7 +212,7 @@ impl Proxy {
             .for_each(|key| self.targets.set(key, None));
     }
 
-    /// Under one lock, so that no query sees half of a change batch.
+    /// Applies hosted zone changes under one lock, so that no query sees half of a change batch.
     fn apply_zones(&mut self, changes: &[Change]) {
         let mut names = self.shared.names.write();
         for change in changes {
@@ -327,7 +329,7 @@ impl Proxy {
         )
     }
 
-    /// Does what is due, and says how the proxy stands. `table` has been applied.
+    /// Runs the periodic work that is due, and returns the proxy's status. `table` must already be applied.
     pub(crate) fn tick(&mut self, table: &Table) -> ProxyStatus {
         let (now, own) = (
             Instant::now(),
@@ -384,7 +386,7 @@ impl Proxy {
         });
     }
 
-    /// Competes for the floating address of each balancer, unless all its ports are taken here, and returns those that it holds.
+    /// Competes for each balancer's floating address, unless none of its ports could be opened. Returns the addresses that this machine holds.
     fn float(
         &mut self,
         is_ingress: bool,
@@ -435,7 +437,7 @@ impl Proxy {
     }
 
     fn has_connections(&self) -> bool {
-        self.shared.seats.available_permits() < CONNECTIONS_MAX
+        self.shared.permits.available_permits() < CONNECTIONS_MAX
     }
 
     /// Leaves new connections, health checks and floating addresses to a successor.

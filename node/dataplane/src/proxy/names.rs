@@ -19,13 +19,13 @@ use crate::security::Policy;
 
 #[derive(Default)]
 pub(crate) struct ProxiedNames {
-    /// For clients outside, and for tasks.
+    /// The addresses of each balancer's DNS name: first for outside clients, then for tasks.
     balancers: HashMap<String, [Vec<Ipv4Addr>; 2]>,
     zones: BTreeSet<String>,
     pub(crate) hosted: Zones,
     /// The addresses of the name servers of public zones.
     pub(crate) name_servers: Vec<Ipv4Addr>,
-    /// By namespace and name.
+    /// The virtual addresses of Service Connect aliases, by namespace and name.
     addresses: HashMap<(String, String), Ipv4Addr>,
     aliases: HashMap<(String, SocketAddrV4), Served>,
     /// This machine's tasks that are in a namespace, by their key in the table.
@@ -61,7 +61,8 @@ impl ProxiedNames {
             .find_map(|namespace| self.aliases.get(&(namespace.to_owned(), destination)))
     }
 
-    /// A task with an address has its own. Other containers share those of this machine's tasks that have no address.
+    /// The Service Connect namespaces that `client` can see. A task with an address sees its own namespace. Any other container
+    /// sees the namespaces of all local tasks without an address.
     fn namespaces(&self, client: IpAddr) -> impl Iterator<Item = &str> {
         let own = match client {
             IpAddr::V4(address)
@@ -79,7 +80,8 @@ impl ProxiedNames {
             .map(|one| one.namespace.as_str())
     }
 
-    /// A balancer's name leads to the instances that can serve it, or to all if none can. Tasks get gateways, so that they keep their identity.
+    /// Points each balancer's name at the instances that can serve it, or at all instances if none can. Tasks get gateway
+    /// addresses, so that their connections keep the task's identity.
     pub(super) fn set_balancers(
         &mut self,
         records: &Records,
@@ -145,7 +147,7 @@ impl ProxiedNames {
             .collect();
     }
 
-    /// Connections to an alias that stays get its new groups.
+    /// Replaces the aliases. Open connections to an alias that still exists use its new target groups.
     pub(super) fn set_aliases<'a>(
         &mut self,
         all: impl Iterator<Item = &'a Alias>,

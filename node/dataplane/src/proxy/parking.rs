@@ -17,12 +17,12 @@ use super::pool::{BUFFER_BYTES, HEADERS_MAX};
 use super::stream::Stream;
 use super::watched::{Activity, Watched};
 
-/// A connection that is used again within this time keeps its buffers for as long.
+/// If a connection is reused within this time, it keeps its buffers for the same time again.
 const BUSY: Duration = Duration::from_secs(1);
 
 type Io = TokioIo<Watched<BufReader<Stream>>>;
 
-/// It has either `parked` or `active`.
+/// An HTTP/1 connection that is either `parked` (only the stream and the service) or `active` (with hyper's state).
 pub(super) struct Http1<S: HttpService<Incoming>> {
     parked: Option<(Io, S)>,
     active: Option<Box<UpgradeableConnection<Io, S>>>,
@@ -56,14 +56,14 @@ where
 
     fn park(&mut self) {
         if let Some(parts) = self.active.take().and_then(|it| it.into_parts()) {
-            // What follows a part of a head must not be taken for a new request.
+            // Close if buffered input is dropped, so that the rest of a partial head is not parsed as a new request.
             self.is_closing |= !parts.read_buf.trim_ascii().is_empty();
             (self.parked, self.parked_at, self.busy) =
                 (Some((parts.io, parts.service)), Some(Instant::now()), None);
         }
     }
 
-    /// `None` after an upgrade.
+    /// Takes the underlying stream. Returns `None` after a protocol upgrade.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
         self.park();
         Some(self.parked.take()?.0.into_inner().into_inner().into_inner())

@@ -1,4 +1,4 @@
-//! HTTP connections to one target, kept for the next request.
+//! The pool of reusable HTTP connections to one target.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use super::body::Payload;
 use super::stream::{ReadAfterClose, Stream};
 
-/// Below the 5 s after which Node.js and Apache close an idle connection, so that no request meets that close.
+/// How long an idle connection is kept. Node.js and Apache close it after 5 s, and a request must not race with that close.
 const IDLE_LIMIT: Duration = Duration::from_secs(4);
-/// The same for a request that cannot be sent again. gunicorn closes after 2 s without saying so, and no server's setting is below 1 s.
+/// The idle limit for a request that cannot be retried. gunicorn silently closes after 2 s, and no server's setting is below 1 s.
 const FRESH_LIMIT: Duration = Duration::from_millis(750);
 const IDLE_MAX: usize = 512;
 /// The fewest concurrent streams that RFC 9113 recommends a server to allow. More requests open another connection.
@@ -25,7 +25,7 @@ const STREAMS_MAX: usize = 100;
 pub(super) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Bounds the head of a message, and what is buffered of a body in each direction.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
-/// hyper needs a count as well. So many of the shortest lines that occur fill the buffer.
+/// hyper also needs a limit on the header count. This many short header lines fill the buffer.
 pub(super) const HEADERS_MAX: usize = BUFFER_BYTES / "a-1: 1\r\n".len();
 /// HTTP/2 adds 32 bytes to the size of each header.
 pub(super) const HEADER_LIST_BYTES: u32 = 2 * BUFFER_BYTES as u32;
@@ -35,7 +35,7 @@ pub(super) const HEADER_LIST_BYTES: u32 = 2 * BUFFER_BYTES as u32;
 pub(super) struct Multiplexed {
     sender: http2::SendRequest<Payload>,
     clones: Arc<()>,
-    /// What the target allows, and at most [`STREAMS_MAX`].
+    /// The target's limit on concurrent streams, capped at [`STREAMS_MAX`].
     streams_max: Arc<AtomicUsize>,
 }
 
@@ -51,15 +51,15 @@ pub(super) enum Sender {
 }
 
 impl Sender {
-    /// The connection's task ends when the sender and its responses are dropped.
+    /// Starts HTTP on `stream`. The connection's task ends when the sender and its responses are dropped.
     pub(super) async fn handshake(stream: Stream, is_http2: bool) -> hyper::Result<Self> {
         if is_http2 {
             let (sender, mut connection) = http2::Builder::new(TokioExecutor::new())
                 .max_header_list_size(HEADER_LIST_BYTES)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                // Clients that do not read cannot use up the window of the others, nor with small frames the budget that h2 derives from it.
+                // A large window keeps stalled clients from blocking others, and small frames from exhausting the budget that h2 derives from it.
                 .initial_connection_window_size(1 << 30)
-                // It counts over the life of the connection, which all clients share.
+                // No limit, because resets are counted over the lifetime of a connection that all clients share.
                 .max_local_error_reset_streams(None)
                 .handshake(TokioIo::new(stream))
                 .await?;
@@ -84,7 +84,7 @@ impl Sender {
             .writev(false)
             .preserve_header_case(true)
             .title_case_headers(true)
-            // RFC 9112, sections 5.1 and 5.2: a proxy repairs both.
+            // A proxy must repair these two header errors (RFC 9112, sections 5.1 and 5.2).
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true)
             .handshake(TokioIo::new(ReadAfterClose::new(stream)))
@@ -101,7 +101,7 @@ impl Sender {
         }
     }
 
-    /// The error holds the request if none of it was written.
+    /// Sends a request. If none of it was written, the error returns the request.
     pub(super) async fn send(
         &mut self,
         request: Request<Payload>,
@@ -118,7 +118,7 @@ pub(super) struct Pool(Mutex<Idle>);
 
 #[derive(Default)]
 struct Idle {
-    /// Oldest first, apart by whether they detect a dead machine.
+    /// Idle HTTP/1 connections, oldest first, indexed by their `detects_dead_machine` option.
     http1: [Vec<(http1::SendRequest<Payload>, Instant)>; 2],
     http2: Vec<Multiplexed>,
 }

@@ -1,4 +1,4 @@
-//! Decides which sockets an ingress instance needs, and which listeners are behind each. Pure.
+//! Decides which sockets an ingress instance needs, and which listeners are behind each. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -24,7 +24,7 @@ pub(super) struct Compiled<'a> {
     pub(super) frontend: Arc<Frontend>,
 }
 
-/// Adds to `problems` the balancers with a listener that cannot share its port.
+/// Returns the sockets to open. Balancers with a listener that cannot share its port are added to `problems`.
 pub(super) fn plan(
     records: &Records,
     mut all: Vec<Compiled<'_>>,
@@ -113,7 +113,7 @@ fn remove_conflicts(
 
 /// The ports that serve DNS on the outside address, and whether each is UDP.
 fn dns_ports(records: &Records, all: &[Compiled<'_>], addresses: &Addresses) -> Vec<(u16, bool)> {
-    // Another program may need the port, so it is taken only for a zone whose name server was given an address.
+    // Another program may need port 53, so bind it only if a zone's name server has an address record.
     let is_name_server =
         records.recorded.iter().any(|name| {
             name.split('.').next() == Some(quorate_resources::route53::NAME_SERVERS[0])
@@ -121,7 +121,7 @@ fn dns_ports(records: &Records, all: &[Compiled<'_>], addresses: &Addresses) -> 
             .iter()
             .all(|one| one.listener.port != DELEGATED_DNS_PORT);
     let mut ports = Vec::new();
-    // The gateway's port belongs to the resolver of tasks.
+    // On the gateway address, the DNS port belongs to the tasks' resolver.
     if Some(addresses.outside()) != addresses.gateway {
         for is_udp in [false, true] {
             ports.push((crate::DNS_PORT, is_udp));
@@ -134,7 +134,7 @@ fn dns_ports(records: &Records, all: &[Compiled<'_>], addresses: &Addresses) -> 
 }
 
 fn virtual_hosts(records: &Records, present: &[&Compiled<'_>]) -> VirtualHosts {
-    // The name of a network balancer is no mistake: it may forward to this port.
+    // Only application balancers count as absent. A network balancer's name is valid here, because it may forward to this port.
     let absent = records.balancers.values().filter(|other| {
         other.r#type == BalancerType::Application
             && other.floating_address.is_none()
@@ -209,7 +209,7 @@ impl Addresses {
         self.gateway.unwrap_or(self.instance)
     }
 
-    /// UDP names each address, because a reply has to leave from the one that the client sent to.
+    /// The addresses to bind for a shared port. UDP avoids the wildcard, because a reply must come from the address that the client sent to.
     fn shared(&self, is_udp: bool) -> BTreeSet<Ipv4Addr> {
         if self.configured.is_unspecified() && !is_udp {
             [self.configured].into()

@@ -1,4 +1,4 @@
-//! Balancers, listeners, rules and target groups, as the table carries them: the JSON of their rows.
+//! Parses the load balancers, listeners, rules and target groups that the endpoint table carries as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -15,7 +15,7 @@ use tracing::warn;
 use super::tls::Certificate;
 use crate::table::{Change, Table};
 
-/// All of them, by their keys in the table. A rule's key starts with its listener's.
+/// The parsed records, by their keys in the table. A rule's key starts with its listener's key.
 #[derive(Default)]
 pub(crate) struct Records {
     pub(crate) balancers: BTreeMap<String, Balancer>,
@@ -23,16 +23,16 @@ pub(crate) struct Records {
     pub(super) rules: BTreeMap<String, Rule>,
     pub(super) groups: BTreeMap<String, TargetGroup>,
     pub(super) certificates: BTreeMap<String, Certificate>,
-    /// What [`Zones::names_by_balancer`] last gave.
+    /// The cached result of [`Zones::names_by_balancer`].
     pub(super) names: RecordNames,
-    /// The same for [`Zones::public_names`].
+    /// The cached result of [`Zones::public_names`].
     pub(super) recorded: BTreeSet<String>,
     /// The keys of the records whose newest version does not parse. The version before it stays in use.
     pub(super) unreadable: BTreeSet<String>,
 }
 
 impl Records {
-    /// Returns whether the change was about a record.
+    /// Applies one change of the table. Returns whether it affected a record.
     pub(crate) fn apply(&mut self, Change { key, old, new }: &Change) -> bool {
         let unreadable = &mut self.unreadable;
         let json = |json| (key, new.as_ref().and(Some(json)));
@@ -52,7 +52,7 @@ impl Records {
         true
     }
 
-    /// The DNS server holds the zones.
+    /// Applies a hosted zone change to `zones`, which the DNS server owns.
     pub(super) fn apply_to_zones(&mut self, zones: &mut Zones, Change { key, old, new }: &Change) {
         let json = |json| (key, new.as_ref().and(Some(json)));
         match new.as_ref().or(old.as_ref()) {
@@ -86,7 +86,7 @@ impl Records {
             .filter(|one| one.load_balancer_arn == balancer.load_balancer_arn)
     }
 
-    /// The default one first.
+    /// A listener's certificates, starting with its default certificate.
     pub(super) fn certificates_of<'a>(
         &'a self,
         listener: &'a Listener,
@@ -117,7 +117,7 @@ impl Records {
         )
     }
 
-    /// In the order of their priorities.
+    /// A listener's rules in priority order.
     pub(super) fn rules_of(&self, listener: &Listener) -> Vec<&Rule> {
         let prefix = format!(
             "{}/",
@@ -153,11 +153,11 @@ fn set<T: DeserializeOwned>(
 /// A port on which ingress instances serve a load balancer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenerPort {
-    /// Its number.
+    /// The port number.
     pub number: u16,
-    /// Otherwise TCP.
+    /// True for UDP, false for TCP.
     pub is_udp: bool,
-    /// Set if it is open only on this address.
+    /// Set if the port is open only on this floating address.
     pub floating_address: Option<Ipv4Addr>,
 }
 

@@ -1,4 +1,4 @@
-//! Finds the first rule that matches a request. Pure.
+//! Finds the first rule that matches a request. Does no I/O.
 //!
 //! Rules are indexed by the literal start of their paths or the literal end of their hosts, so that a request is compared with few of them.
 
@@ -11,11 +11,11 @@ use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use quorate_resources::elbv2::Condition as Stored;
 
-/// What conditions look at.
-pub(super) struct Facts<'a> {
-    /// In lower case, without the port.
+/// The parts of a request that rule conditions examine.
+pub(super) struct RequestFields<'a> {
+    /// The host name in lower case, without the port.
     pub(super) host: &'a str,
-    /// See [`normalized`].
+    /// The request path, usually after [`normalized`].
     pub(super) path: &'a str,
     pub(super) query: &'a str,
     pub(super) method: &'a Method,
@@ -23,7 +23,7 @@ pub(super) struct Facts<'a> {
     pub(super) client: IpAddr,
 }
 
-/// It holds if any of its values matches.
+/// A rule condition, which holds if any of its values matches.
 pub(super) enum Condition {
     Host(Vec<String>),
     Path(Vec<String>),
@@ -35,7 +35,7 @@ pub(super) enum Condition {
 }
 
 impl Condition {
-    /// `None` if the name of its header is not valid.
+    /// Compiles a stored condition. Returns `None` if it has an invalid header name.
     pub(super) fn compile(stored: &Stored) -> Option<Self> {
         let lower = |texts: &[String]| texts.iter().map(|text| text.to_ascii_lowercase()).collect();
         let part = |text: &Option<String>| {
@@ -79,7 +79,7 @@ impl Condition {
         })
     }
 
-    fn holds(&self, facts: &Facts<'_>) -> bool {
+    fn holds(&self, facts: &RequestFields<'_>) -> bool {
         let any = |patterns: &[String], text: &[u8]| {
             patterns
                 .iter()
@@ -119,7 +119,7 @@ impl Condition {
     }
 }
 
-/// `*` stands for any number of bytes, `?` for one. It takes at most the product of the two lengths in steps.
+/// Matches a glob in which `*` is any number of bytes and `?` is one byte. The worst-case time is the product of the two lengths.
 #[must_use]
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut read, mut retry) = (0, 0, None);
@@ -194,7 +194,7 @@ impl Index {
         }
     }
 
-    /// `part` cuts the text to a length.
+    /// The lists of rules whose literal matches `text`. `part` returns the prefix or suffix of a given length.
     fn candidates<'a>(
         &'a self,
         text: &'a [u8],
@@ -218,7 +218,7 @@ impl<A> Router<A> {
     pub(super) fn new(rules: Vec<(Vec<Condition>, A)>, default: A) -> Self {
         let (mut paths, mut hosts) = (Index::default(), Index::default());
         for (position, (conditions, _)) in rules.iter().enumerate() {
-            // Without such a condition the literal is empty, which every request has.
+            // A rule without a path or host condition gets the empty literal, which matches every request.
             let (mut starts, mut ends) = (vec![""], vec![""]);
             for condition in conditions {
                 match condition {
@@ -255,7 +255,7 @@ impl<A> Router<A> {
         !self.rules.is_empty()
     }
 
-    pub(super) fn route(&self, facts: &Facts<'_>) -> &A {
+    pub(super) fn route(&self, facts: &RequestFields<'_>) -> &A {
         let by_path = self
             .paths
             .candidates(facts.path.as_bytes(), |text, length| &text[..length]);
@@ -330,7 +330,7 @@ mod tests {
                 let conditions = host.map(|one| Condition::Host(vec![one])).into_iter().chain(path.map(|one| Condition::Path(vec![one])));
                 (conditions.collect(), Some(position))
             });
-            let facts = Facts { host: &host, path: &path, query: "", method: &Method::GET, headers: &HeaderMap::new(), client: [127, 0, 0, 1].into() };
+            let facts = RequestFields { host: &host, path: &path, query: "", method: &Method::GET, headers: &HeaderMap::new(), client: [127, 0, 0, 1].into() };
             prop_assert_eq!(*Router::new(compiled.collect(), None).route(&facts), expected);
         }
     }

@@ -23,7 +23,7 @@ use crate::dns::outside;
 
 /// The pause after `accept` fails, as it does without file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// A port can be taken for a moment while it passes between proxies of one machine.
+/// The delay before a bind error is reported. A port can be briefly in use while it passes between proxies on one machine.
 const REPORT_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +53,7 @@ pub(super) enum Purpose {
     Listener(Arc<VirtualHosts>),
     /// Where the firewall sends connections to aliases.
     Aliases,
-    /// The names of balancers, for resolvers outside.
+    /// DNS for the names of load balancers, served to resolvers outside the cluster.
     Dns,
     Metrics,
 }
@@ -87,9 +87,9 @@ impl Purpose {
 
 struct Open {
     purpose: Purpose,
-    /// Of a listener.
+    /// Set if the socket serves load balancer listeners.
     served: Option<Served>,
-    /// These three are absent once a successor has the port.
+    /// `socket`, `claim` and `accepting` are `None` once a new process has taken over the port.
     socket: Option<Socket>,
     claim: Option<Claim>,
     accepting: Option<AbortOnDropHandle<()>>,
@@ -98,11 +98,11 @@ struct Open {
 #[derive(Default)]
 pub(super) struct Sockets {
     open: BTreeMap<Port, Open>,
-    /// Wanted, and not open.
+    /// The ports that are needed but not open yet.
     pending: BTreeMap<Port, Purpose>,
-    /// Why, and since when. There is none for a port that another agent's proxy serves.
+    /// The bind error of each pending port, and when it began. A port that another agent's proxy serves has no entry.
     errors: BTreeMap<Port, (String, Instant)>,
-    /// A predecessor's, until the first configuration.
+    /// Sockets received from the previous process, kept until the first configuration.
     pub(super) inherited: Vec<Socket>,
     is_retired: bool,
 }
@@ -120,7 +120,7 @@ impl Sockets {
         };
         for (_, open) in self.open.extract_if(.., is_gone) {
             open.served.inspect(|served| served.closed.cancel());
-            // Its task still holds a copy, so a new purpose could not bind the port yet.
+            // Offer the socket for reuse. Its accept task still holds a duplicate, so a new bind would fail.
             self.inherited.extend(open.socket);
         }
         for (port, open) in &mut self.open {
@@ -184,7 +184,7 @@ impl Sockets {
             .position(|socket| Port::of(socket) == Some(port))
         {
             let socket = self.inherited.swap_remove(known);
-            // Release 16aaf3d leaves it set.
+            // Release 16aaf3d leaves `SO_REUSEPORT` set.
             socket.set_reuse_port(false)?;
             end_sharing(port);
             return Ok(socket);
@@ -215,7 +215,7 @@ impl Sockets {
             .any(|one| one.arn == balancer)
     }
 
-    /// By the ARN of the balancer.
+    /// The persistent bind errors, each with the ARN of the affected load balancer.
     pub(super) fn problems(&self) -> impl Iterator<Item = (String, String)> {
         let lasting = self
             .errors
@@ -249,20 +249,20 @@ fn start(shared: &Arc<Shared>, socket: Socket, port: Port, purpose: &Purpose) ->
             tokio::spawn(udp::serve(shared, udp()?, served.hosts, port.address))
         }
         (_, Purpose::Dns) if port.is_udp => tokio::spawn(outside::serve_udp(names, udp()?)),
-        (_, Purpose::Dns) => tokio::spawn(accept(shared, tcp()?, move |stream, _, seat| {
+        (_, Purpose::Dns) => tokio::spawn(accept(shared, tcp()?, move |stream, _, permit| {
             let names = Arc::clone(&names);
-            async move { drop((outside::serve_tcp(names, stream).await, seat)) }
+            async move { drop((outside::serve_tcp(names, stream).await, permit)) }
         })),
         (_, Purpose::Metrics) => {
-            tokio::spawn(accept(shared, tcp()?, |stream, _, seat| async move {
-                drop((telemetry::serve_scrape(stream).await, seat));
+            tokio::spawn(accept(shared, tcp()?, |stream, _, permit| async move {
+                drop((telemetry::serve_scrape(stream).await, permit));
             }))
         }
         (listener, _) => tokio::spawn(accept(
             Arc::clone(&shared),
             tcp()?,
-            move |stream, peer, seat| {
-                connection::open(Arc::clone(&shared), listener.clone(), stream, peer, seat)
+            move |stream, peer, permit| {
+                connection::open(Arc::clone(&shared), listener.clone(), stream, peer, permit)
             },
         )),
     };
@@ -275,7 +275,7 @@ fn start(shared: &Arc<Shared>, socket: Socket, port: Port, purpose: &Purpose) ->
     })
 }
 
-/// A connection beyond the limit is closed at once.
+/// Accepts connections forever. A connection over the limit is closed at once.
 async fn accept<F: Future<Output: Send> + Send + 'static>(
     shared: Arc<Shared>,
     listener: TcpListener,
@@ -284,9 +284,9 @@ async fn accept<F: Future<Output: Send> + Send + 'static>(
     loop {
         match listener.accept().await {
             Ok((stream, SocketAddr::V4(peer))) => drop(
-                Arc::clone(&shared.seats)
+                Arc::clone(&shared.permits)
                     .try_acquire_owned()
-                    .map(|seat| tokio::spawn(serve(stream, peer, seat))),
+                    .map(|permit| tokio::spawn(serve(stream, peer, permit))),
             ),
             _ => sleep(ACCEPT_RETRY).await,
         }

@@ -23,7 +23,7 @@ impl Stream {
         }
     }
 
-    /// Closes it with a reset, so that the peer does not take what it has received for complete.
+    /// Closes with a TCP reset, so that the peer does not mistake partial data for a complete message.
     pub(super) fn reset(self) {
         let _ = SockRef::from(self.tcp()).set_linger(Some(Duration::ZERO));
     }
@@ -85,7 +85,8 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// A target may answer and close during an upload (RFC 9112, section 9.5). So a failed write is reported only after what can still be read.
+/// A stream that defers write errors until all input is read, because a target may respond and close during an upload (RFC 9112,
+/// section 9.5).
 pub(super) struct ReadAfterClose {
     stream: Stream,
     failure: Option<ErrorKind>,
@@ -127,7 +128,7 @@ impl AsyncRead for ReadAfterClose {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         self.is_read_to_end = buffer.filled().len() == before;
-        // A broken pipe follows an orderly close.
+        // Report only a reset. A broken pipe means that the target closed in an orderly way.
         let is_reset = self.failure == Some(ErrorKind::ConnectionReset) && self.is_read_to_end;
         Poll::Ready(if is_reset {
             Err(ErrorKind::ConnectionReset.into())

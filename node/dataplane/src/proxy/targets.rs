@@ -1,4 +1,4 @@
-//! All groups and their targets as the table lists them, and the targets that have left it but are still in use.
+//! Tracks the target groups and targets of the endpoint table, and drains removed targets that are still in use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
@@ -10,22 +10,22 @@ use tokio::time::Instant;
 use super::group::{Backend, Group};
 use super::{Shared, health};
 
-/// Of one report. The rest follow once these are recorded.
+/// The maximum number of health verdicts in one report. The rest follow once the cluster has recorded these.
 const VERDICTS_MAX: usize = 200;
 
 struct Member {
     group: Arc<Group>,
     backend: Arc<Backend>,
-    /// As in the table.
+    /// The health verdict that the cluster has recorded from each checking instance.
     votes: BTreeMap<String, String>,
 }
 
 #[derive(Default)]
 pub(super) struct Targets {
     groups: BTreeMap<String, Arc<Group>>,
-    /// By their entry's key in the table.
+    /// The targets, by the key of their entry in the endpoint table.
     members: BTreeMap<String, Vec<Member>>,
-    /// Each with the end of its deregistration delay, and whether its connections are cut then.
+    /// Removed targets, each with the end of its deregistration delay and whether its connections are closed then.
     draining: Vec<(Arc<Backend>, Instant, bool)>,
 }
 
@@ -88,7 +88,7 @@ impl Targets {
         }
     }
 
-    /// Ends the drains that are over, and returns the owners of the others.
+    /// Completes finished drains, and returns the owner ids of the targets that are still draining.
     pub(super) fn busy(&mut self, now: Instant) -> Vec<String> {
         for (backend, _, is_cut) in self.draining.extract_if(.., |(backend, until, _)| {
             backend.load() == 0 || *until <= now
@@ -106,7 +106,7 @@ impl Targets {
             .collect()
     }
 
-    /// Starts the checks that are due. Returns the verdicts that differ from this instance's votes, if it is a checker.
+    /// Starts the health checks that are due. On a checker instance, returns the verdicts that the cluster has not recorded yet.
     pub(super) fn check(
         &self,
         shared: &Arc<Shared>,

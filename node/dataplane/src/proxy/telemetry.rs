@@ -59,13 +59,13 @@ pub(super) async fn serve_scrape(stream: TcpStream) {
     .await;
 }
 
-/// Counts a response that no target gave.
+/// Counts a response that the proxy generated itself.
 pub(super) fn count_own_response(frontend: &str, status: StatusCode) {
     registered(|| counter!("quorate_proxy_own_responses_total", "balancer" => frontend.to_owned(), "code" => status.as_str().to_owned())).increment(1);
 }
 
 pub(super) struct GroupMetrics {
-    /// By the first digit of the status.
+    /// Response counters for the status classes 1xx to 5xx.
     responses: [Counter; 5],
     duration: Histogram,
     pub(super) connections: Counter,
@@ -130,7 +130,7 @@ fn count_dropped(lines: usize) {
 }
 
 fn write_lines(path: &Path, queued: &Receiver<String>) {
-    // The file is opened for each batch, because a predecessor or a successor may rotate it.
+    // The file is opened for each batch, because another data-plane process may rotate it during an upgrade.
     let append = |text: &str| -> io::Result<()> {
         let mut file = File::options()
             .append(true)

@@ -26,7 +26,7 @@ pub(super) struct Certificate {
     pub(super) acme_thumbprint: String,
     acme_tokens: Vec<String>,
     not_after_s: i64,
-    /// Or why it cannot be served.
+    /// The loaded chain and key, or the reason why the certificate cannot be served.
     pub(super) key: Result<Arc<CertifiedKey>, &'static str>,
 }
 
@@ -58,14 +58,14 @@ impl Certificate {
         }
     }
 
-    /// Whether the challenge belongs to its order in progress.
+    /// Whether an ACME challenge belongs to this certificate's pending order.
     pub(super) fn has_challenge(&self, host: &str, token: &str) -> bool {
         self.names.iter().any(|name| name == host)
             && (self.acme_tokens.is_empty() || self.acme_tokens.iter().any(|own| own == token))
     }
 }
 
-/// What a client's handshake settled.
+/// The parameters negotiated in a client's TLS handshake.
 #[derive(Clone, Copy)]
 pub(super) struct Session {
     /// The token of the listener that SNI named.
@@ -91,7 +91,7 @@ impl Session {
     }
 }
 
-/// The first is the default.
+/// Selects a certificate by SNI. The first certificate is the default.
 #[derive(Debug)]
 struct BySni(Vec<Certificate>);
 
@@ -138,7 +138,7 @@ pub(super) fn server_config(
     ServerConfigs::new(Arc::new(BySni(certificates)), versions, alpn)
 }
 
-/// Like ELB, it encrypts without verifying the target's certificate, which cannot name an address that the scheduler chooses.
+/// The TLS client for targets. Like ELB, it does not verify certificates, which cannot name an address that the scheduler chooses.
 pub(super) fn connector(is_http2: bool) -> TlsConnector {
     static CONFIGS: LazyLock<[Arc<ClientConfig>; 2]> = LazyLock::new(|| {
         [None, Some(HTTP2)].map(|alpn| {
@@ -156,7 +156,8 @@ pub(super) fn connector(is_http2: bool) -> TlsConnector {
     Arc::clone(&CONFIGS[usize::from(is_http2)]).into()
 }
 
-/// A signature by an unverified key proves nothing, and checking it would refuse X.509 v1 certificates and short keys.
+/// Accepts any certificate and signature. A signature by an unverified key proves nothing, and checking it would reject X.509 v1
+/// certificates and short keys.
 #[derive(Debug)]
 struct AnyCertificate;
 

@@ -1,4 +1,4 @@
-//! Joins a client's TCP connection to a target's, so that each end sees the other's close, reset and keepalives.
+//! Relays a TCP connection between a client and a target, and propagates closes, resets and keepalives between them.
 
 use std::future::poll_fn;
 use std::io;
@@ -15,10 +15,10 @@ use tokio_util::io::poll_read_buf;
 
 use super::group::Lease;
 use super::stream::Stream;
-use super::watched::look_interval;
+use super::watched::check_interval;
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// Ends a connection whose other machine has been silent for 90 s.
+/// Keepalive settings that close a connection after its peer has been unresponsive for 90 s.
 const PROBES: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(10))
@@ -43,7 +43,7 @@ fn probe(stream: &Stream) {
     let _ = SockRef::from(stream.tcp()).set_tcp_keepalive(&PROBES);
 }
 
-/// Copies until both ends have closed. Any other ending resets both.
+/// Copies data until both ends have closed. After an error or a timeout, both connections are reset.
 pub(super) async fn run(client: Stream, target: Stream, idle_limit: Duration, lease: &Lease) {
     let mut tunnel = Tunnel {
         client,
@@ -51,9 +51,9 @@ pub(super) async fn run(client: Stream, target: Stream, idle_limit: Duration, le
         up: Direction::default(),
         down: Direction::default(),
     };
-    let (mut idleness, every) = (Idleness::default(), look_interval(idle_limit));
-    let mut looks = interval_at(Instant::now() + every, every);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut idleness, every) = (Idleness::default(), check_interval(idle_limit));
+    let mut checks = interval_at(Instant::now() + every, every);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut expired, mut failed) = (
         pin!(lease.expired.cancelled()),
         pin!(lease.failed.notified()),
@@ -63,7 +63,7 @@ pub(super) async fn run(client: Stream, target: Stream, idle_limit: Duration, le
             biased;
             () = &mut expired => break,
             () = &mut failed => break,
-            _ = looks.tick() => if idleness.look(&mut tunnel, lease) * every >= idle_limit && !idle_limit.is_zero() {
+            _ = checks.tick() => if idleness.check(&mut tunnel, lease) * every >= idle_limit && !idle_limit.is_zero() {
                 break;
             },
             copied = poll_fn(|cx| tunnel.poll(cx)) => match copied {
@@ -76,31 +76,31 @@ pub(super) async fn run(client: Stream, target: Stream, idle_limit: Duration, le
     tunnel.target.reset();
 }
 
-/// The kernel answers a keepalive itself, so one shows only as a segment that brought no data.
+/// Detects an idle tunnel. The kernel answers keepalives itself, so they are visible only as received segments without data.
 #[derive(Default)]
 struct Idleness {
-    /// From the client and from the target, at the last look without data.
+    /// The segment counts of the client and the target at the last check that saw no data.
     segments: Option<[u32; 2]>,
-    quiet_looks: u32,
-    /// For each end, whether the proxy sends it keepalives. Its answers then say nothing.
+    idle_checks: u32,
+    /// For each end, whether the proxy sends it keepalives. If so, its segments may be mere replies, and are ignored.
     is_probed: [bool; 2],
 }
 
 impl Idleness {
-    /// Returns the number of looks in a row that found neither data nor a keepalive.
-    fn look(&mut self, tunnel: &mut Tunnel, lease: &Lease) -> u32 {
+    /// Checks for activity. Returns the number of consecutive checks that saw neither data nor a keepalive.
+    fn check(&mut self, tunnel: &mut Tunnel, lease: &Lease) -> u32 {
         if std::mem::take(&mut tunnel.up.has_moved) | std::mem::take(&mut tunnel.down.has_moved) {
-            (self.segments, self.quiet_looks) = (None, 0);
+            (self.segments, self.idle_checks) = (None, 0);
             return 0;
         }
         let ends = [&tunnel.client, &tunnel.target];
         let now = ends.map(segments_received);
         let before = self.segments.replace(now).unwrap_or(now);
-        // While an end does not read, the segments are probes of its window.
+        // While an end is not reading, empty segments are window probes and not keepalives.
         let is_stalled = !tunnel.up.buffer.is_empty() || !tunnel.down.buffer.is_empty();
         let has_keepalive =
             [0, 1].map(|end| !is_stalled && now[end] != before[end] && !self.is_probed[end]);
-        // An end that sends keepalives wants to learn of the other's death, and so does the client of a target that has failed.
+        // Probe an end if the other end sends keepalives, and so wants to detect a dead peer. Also probe a failed or removed target.
         let is_suspect = lease.removed.is_cancelled() || !lease.is_routable();
         for (end, is_wanted) in [has_keepalive[1], has_keepalive[0] || is_suspect]
             .into_iter()
@@ -110,10 +110,10 @@ impl Idleness {
                 probe(ends[end]);
             }
         }
-        // Once both are probed, a keepalive was seen and no further one can be.
+        // If both ends are probed, keepalives were seen but can no longer be detected, so assume that they continue.
         let is_kept = has_keepalive.contains(&true) || self.is_probed == [true; 2];
-        self.quiet_looks = if is_kept { 0 } else { self.quiet_looks + 1 };
-        self.quiet_looks
+        self.idle_checks = if is_kept { 0 } else { self.idle_checks + 1 };
+        self.idle_checks
     }
 }
 
@@ -126,8 +126,8 @@ struct Tunnel {
 
 impl Tunnel {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Both copy before an error counts, so that what an end sent before its reset arrives. A failed write takes the socket's error, and
-        // a read then looks like a close, so no close is passed on before that.
+        // Copy in both directions before handling errors, so that data sent before a reset is delivered. Handle errors before
+        // forwarding a close: a failed write consumes the socket's error, and the next read then looks like a normal close.
         let up = self.up.poll_copy(cx, &mut self.client, &mut self.target);
         let down = self.down.poll_copy(cx, &mut self.target, &mut self.client);
         let (up, down) = (up?.is_ready(), down?.is_ready());
@@ -143,7 +143,7 @@ impl Tunnel {
 
 #[derive(Default)]
 struct Direction {
-    /// It has no capacity while there is nothing to read, so that an idle connection is small.
+    /// The buffer is freed while there is nothing to read, so that an idle connection uses little memory.
     buffer: Vec<u8>,
     written: usize,
     has_moved: bool,
@@ -175,7 +175,7 @@ impl Direction {
         Poll::Ready(Ok(()))
     }
 
-    /// If the other end is gone, its own direction says how.
+    /// Forwards the close to `to`. Errors are ignored, because the opposite direction reports them.
     fn poll_close(&mut self, cx: &mut Context<'_>, to: &mut Stream) -> Poll<()> {
         if !self.is_closed {
             let _ = ready!(Pin::new(to).poll_shutdown(cx));

@@ -24,11 +24,11 @@ use super::hosts::VirtualHosts;
 use crate::security::UDP;
 
 const DATAGRAM_BYTES: usize = 65_536;
-/// Of all listeners together, because each flow takes one of the machine's 28,232 ephemeral ports.
+/// The limit on flows across all listeners. Each flow takes one of the machine's 28,232 ephemeral ports.
 const FLOWS_MAX: usize = 16_384;
-/// What a listener can have however many the others have.
+/// The number of flows that each listener may have even when the overall limit is reached.
 const FLOWS_MIN: usize = 256;
-/// NLB's.
+/// A flow's idle timeout, as in NLB.
 const IDLE_LIMIT: Duration = Duration::from_secs(120);
 /// How long a target that has left its group can still answer.
 const LAST_REPLIES: Duration = Duration::from_secs(2);
@@ -38,16 +38,16 @@ struct Flow {
     lease: Lease,
     /// The PROXY header that precedes each datagram, or nothing.
     prefix: Vec<u8>,
-    /// In either direction.
+    /// When the last datagram passed in either direction.
     used_at: Mutex<Instant>,
     _counted: Arc<()>,
 }
 
 #[derive(Default)]
 struct Flows {
-    /// Each with its time in `by_age`.
+    /// Each client's flow, with the time under which it is listed in `by_age`.
     by_client: HashMap<SocketAddrV4, (Arc<Flow>, Instant)>,
-    /// A flow that was used since is moved only when it comes first.
+    /// The eviction order. It is updated lazily: a flow that was used since is moved only when it reaches the front.
     by_age: BTreeMap<(Instant, SocketAddrV4), AbortHandle>,
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn serve(
             let flow = match opened {
                 Ok(flow) => Arc::new(flow),
                 Err(error) => {
-                    // The machine has no file or port left. The client's next datagram gets those of the evicted flow.
+                    // The machine is out of file descriptors or ports. Evict a flow to make room for the client's next datagram.
                     if matches!(
                         Errno::from_io_error(&error),
                         Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN)
@@ -152,7 +152,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Fewer on a machine that allows few open files or ephemeral ports.
+/// The flow limit: `FLOWS_MAX`, or less on a machine that allows few open files or ephemeral ports.
 fn flows_max() -> usize {
     let range =
         std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
@@ -168,7 +168,7 @@ fn flows_max() -> usize {
         .fold(FLOWS_MAX, usize::min)
 }
 
-/// `None` if the client is not let in, or there is no target.
+/// Opens a flow for a new client. Returns `None` if the client is rejected or there is no target.
 fn open(
     shared: &Shared,
     hosts: &VirtualHosts,

@@ -12,34 +12,34 @@ use tokio::time::sleep;
 
 use super::framing::Framing;
 
-/// An idle timeout fires at most this fraction of its length late. One timer a connection is cheaper than one a request.
-const LOOKS_PER_TIMEOUT: u32 = 8;
-/// A write to an HTTP/2 client that is no longer than this may be only answers to pings.
+/// Idle checks per timeout, so a timeout fires at most one eighth late. One timer per connection is cheaper than one per request.
+const CHECKS_PER_TIMEOUT: u32 = 8;
+/// An HTTP/2 write of up to this size may contain only ping replies, so it does not count as activity.
 const CONTROL_FRAMES_BYTES: usize = 128;
 
 /// How often to check for idleness. Zero is no limit.
-pub(super) fn look_interval(limit: Duration) -> Duration {
+pub(super) fn check_interval(limit: Duration) -> Duration {
     if limit.is_zero() {
         Duration::from_secs(60)
     } else {
-        limit / LOOKS_PER_TIMEOUT
+        limit / CHECKS_PER_TIMEOUT
     }
 }
 
-/// Of a connection, or of one HTTP/2 stream.
+/// Tracks the activity of a connection, or of one HTTP/2 stream.
 #[derive(Default)]
 pub(super) struct Activity {
     has_moved: AtomicBool,
-    /// That of a stream's connection.
+    /// For an HTTP/2 stream, the activity of its connection.
     parent: Option<Arc<Activity>>,
-    /// See [`Framing`].
+    /// [`Framing`] has seen a request with both `Content-Length` and `Transfer-Encoding`.
     pub(super) is_ambiguous: AtomicBool,
     pub(super) is_in_head: AtomicBool,
     /// The connection has become a WebSocket.
     pub(super) is_upgraded: AtomicBool,
     /// The last read found nothing after a whole request, so hyper has no input left.
     is_drained: AtomicBool,
-    /// The last request has a body, whose end only hyper knows for certain, or hyper has to close after the response.
+    /// hyper's state must be kept: the last request has a body whose end only hyper knows, or hyper must close after the response.
     pub(super) needs_hyper: AtomicBool,
     /// A write has begun, and is not flushed.
     is_writing: AtomicBool,
@@ -72,13 +72,13 @@ impl Activity {
         self.idle(|| (limit, limit)).await;
     }
 
-    /// The same, where `limits` is read again as time passes. It gives the limit, and the shortest that the next request could set.
+    /// Like [`Self::idle_for`], with a limit that can change. `limits` returns the current limit and the shortest that a new request could set.
     pub(super) async fn idle(&self, limits: impl Fn() -> (Duration, Duration)) {
         let mut idle = Duration::ZERO;
         while let (limit, shortest) = limits()
             && (limit.is_zero() || idle < limit)
         {
-            let pause = look_interval(shortest);
+            let pause = check_interval(shortest);
             sleep(pause).await;
             idle = if self.has_moved.swap(false, Ordering::Relaxed) {
                 Duration::ZERO
@@ -92,7 +92,7 @@ impl Activity {
 pub(super) struct Watched<S> {
     stream: S,
     activity: Arc<Activity>,
-    /// Absent for HTTP/2, where requests and their bodies report activity, because pings are none.
+    /// `None` for HTTP/2. There, requests and their bodies report activity, because pings must not count.
     framing: Option<Framing>,
 }
 

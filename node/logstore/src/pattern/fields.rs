@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::Cursor;
 use super::json::{Test, expected, test};
 
-/// A line's further words count as its last field, which bounds the work of matching.
+/// The maximum number of fields, which bounds the cost of matching. The rest of a line becomes its last field.
 const FIELDS_MAX: usize = 512;
 
-/// `None` is `...`, which stands for any number of fields.
+/// A parsed pattern. A `None` entry is `...`, which matches any number of fields.
 #[derive(Debug)]
 pub(super) struct Fields(Vec<Option<Field>>);
 
@@ -28,7 +28,7 @@ enum Condition {
 }
 
 impl Condition {
-    /// `&&` binds tighter than `||`. Every test names the same field.
+    /// Parses one field's condition. `&&` binds tighter than `||`. Every test must name the same field.
     fn parse(cursor: &mut Cursor<'_>, name: &mut String, depth: usize) -> Result<Self, String> {
         let (mut any, mut all) = (Vec::new(), Vec::new());
         loop {
@@ -69,7 +69,7 @@ impl Condition {
     }
 }
 
-/// What is in brackets or double quotes is one field. The last of `max` fields has the rest of the line.
+/// Splits a line into at most `max` fields. Text in brackets or double quotes is one field. The last field gets the rest of the line.
 fn split(line: &str, max: usize) -> Vec<Value> {
     let (mut fields, mut rest) = (Vec::new(), line.trim());
     while !rest.is_empty() {
@@ -121,7 +121,7 @@ impl Fields {
             .any(|field| field.selector == selector)
     }
 
-    /// The message's fields if it matches. One without a name has its number.
+    /// Returns the message's fields if it matches. An unnamed field is keyed by its position, such as `$2`.
     pub(super) fn matching(&self, message: &[u8]) -> Option<BTreeMap<String, String>> {
         let values = split(
             &String::from_utf8_lossy(message),
@@ -132,7 +132,7 @@ impl Fields {
             },
         );
         let (runs, mut names) = (Vec::from_iter(self.0.split(Option::is_none)), Vec::new());
-        // The first run of fields is at the start, the last at the end, and each other as early as it fits.
+        // `...` splits the pattern into runs. The first run must match at the start, the last at the end, and the rest as early as possible.
         for (place, run) in runs.iter().enumerate() {
             let latest = values
                 .len()

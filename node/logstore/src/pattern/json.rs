@@ -31,7 +31,7 @@ pub(super) enum Test {
         to: Operand,
         is_negated: bool,
     },
-    /// The orderings of the value against the number that pass.
+    /// Passes if comparing the value with the number gives one of these orderings.
     Compare(f64, &'static [Ordering]),
 }
 
@@ -55,7 +55,7 @@ pub(super) fn expected(what: &str, cursor: &Cursor<'_>) -> String {
     format!("expected {what} at '{:.20}'", cursor.0.trim_start())
 }
 
-/// `&&` binds tighter than `||`.
+/// Parses a condition between `open` and `close`. `&&` binds tighter than `||`.
 fn enclosed(
     cursor: &mut Cursor<'_>,
     (open, close): (&str, &str),
@@ -125,7 +125,7 @@ fn selector(cursor: &mut Cursor<'_>) -> Result<Vec<Step>, String> {
     }
 }
 
-/// A value without quotes also ends at one of `ends`.
+/// Parses an operator and its operand. An unquoted value also ends at any character in `ends`.
 pub(super) fn test(cursor: &mut Cursor<'_>, ends: &str) -> Result<Test, String> {
     use Ordering::{Equal, Greater, Less};
     if cursor.take("NOT") {
@@ -215,7 +215,7 @@ impl Condition {
     }
 }
 
-/// A selector of one value.
+/// Parses a selector of a single value, so wildcards are rejected.
 pub(super) fn path(text: &str) -> Option<Vec<Step>> {
     let mut cursor = Cursor(text, 0);
     selector(&mut cursor)

@@ -8,12 +8,12 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use self::json::Condition;
 
-/// As in CloudWatch.
+/// The limits on a pattern's length and on its number of regular expressions match CloudWatch's.
 const PATTERN_BYTES_MAX: usize = 1024;
 const REGEXES_MAX: usize = 2;
 const REGEX_MEMORY_BYTES: usize = 1 << 20;
 
-/// A parsed filter pattern. The empty one matches everything.
+/// A parsed filter pattern. An empty pattern matches every event.
 #[derive(Debug, Default)]
 pub struct Pattern {
     required: Vec<Term>,
@@ -47,7 +47,7 @@ impl Pattern {
     /// Parses a pattern.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the pattern is invalid. The error is a message for the user.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
@@ -66,17 +66,17 @@ impl Pattern {
             };
             list.push(cursor.term()?);
         }
-        // CloudWatch ignores optional terms that stand beside others.
+        // CloudWatch ignores optional terms if the pattern also has required or excluded terms.
         if !pattern.required.is_empty() || !pattern.excluded.is_empty() {
             pattern.optional.clear();
         }
         Ok(pattern)
     }
 
-    /// Also requires a match of a regular expression, unless that is empty.
+    /// Additionally requires a match of the regular expression `source`, unless it is empty.
     ///
     /// # Errors
-    /// What is wrong with the expression.
+    /// If the regular expression is invalid.
     pub fn and_regex(mut self, source: &str) -> Result<Self, String> {
         if regex::escape(source) != source {
             self.required.push(Term::Regex(compile(source)?));
@@ -103,7 +103,7 @@ impl Pattern {
                 .is_none_or(|fields| fields.matching(message).is_some())
     }
 
-    /// Whether it has what `selector` names: `$.member` of JSON, or `$field`.
+    /// Whether `selector` is valid for this pattern: `$.member` for a JSON pattern, or `$field` for a space-delimited pattern.
     #[must_use]
     pub fn can_select(&self, selector: &str) -> bool {
         self.json.is_some() && json::path(selector).is_some()
@@ -113,7 +113,7 @@ impl Pattern {
                 .is_some_and(|fields| fields.has(selector))
     }
 
-    /// The text of that value in a message that matches.
+    /// Extracts the value that `selector` names from a matching message.
     #[must_use]
     pub fn select(&self, message: &[u8], selector: &str) -> Option<String> {
         if self.json.is_some() {
@@ -132,7 +132,7 @@ impl Pattern {
             .unwrap_or_default()
     }
 
-    /// False only if no message inside `text` can match. Regular expressions may be anchored, so they rule nothing out.
+    /// A quick prefilter that is false only if no message in `text` can match. Regular expressions are skipped, because they may be anchored.
     pub(crate) fn may_match_within(&self, text: &[u8]) -> bool {
         let may_occur = |term: &Term| matches!(term, Term::Regex(_)) || term.occurs_in(text);
         self.required.iter().all(may_occur)
@@ -192,7 +192,7 @@ impl<'a> Cursor<'a> {
         taken
     }
 
-    /// The text up to `end`, whose opening counterpart was taken. A backslash escapes `end` and, in quotes, itself.
+    /// Consumes the text up to the closing delimiter `end`. A backslash escapes `end` and, inside quotes, another backslash.
     fn until(&mut self, end: char) -> Result<String, String> {
         let (mut text, mut characters) = (String::new(), self.0.chars());
         while let Some(character) = characters.next() {
@@ -208,7 +208,7 @@ impl<'a> Cursor<'a> {
         Err(format!("the closing {end} is missing"))
     }
 
-    /// After its opening `%`.
+    /// Parses a regular expression whose opening `%` has been consumed.
     fn regex(&mut self) -> Result<Regex, String> {
         self.1 += 1;
         if self.1 > REGEXES_MAX {

@@ -1,4 +1,5 @@
-//! When the agent probes: for each round of `quorate network check`, and by itself, so that `status` shows a machine that fails.
+//! Schedules the agent's network probes: for each round of `quorate network check`, and periodically, so that `status` shows a
+//! faulty machine.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -25,7 +26,7 @@ const PEERS_MAX: usize = 256;
 const CHECK_REPEATED: Duration = Duration::from_secs(20);
 /// How long the probe still answers after a check, for instances that began later.
 const ANSWERS_AFTER_CHECK: Duration = Duration::from_secs(10);
-/// After the agent's start, and after a first failure, which counts only if it repeats.
+/// The delay before the first probe, and before the retry after a first failure. A failure counts only if it repeats.
 const PROBE_SOON: Duration = Duration::from_secs(5);
 const PROBE_WHILE_FAILING: Duration = Duration::from_secs(30);
 const PROBE_WHILE_PASSING: Duration = Duration::from_secs(600);
@@ -39,12 +40,12 @@ pub(crate) struct Checks {
     local: Mutex<[Option<String>; 2]>,
 }
 
-/// What a round needs of the table.
+/// The parts of the endpoint table that a round of checks needs.
 struct Targets {
     own: OwnNetwork,
     peers: Vec<Peer>,
     listeners: Option<Listeners>,
-    /// Its address is loopback, and that of another instance is not.
+    /// This instance has a loopback address, but some other instance does not.
     is_isolated: bool,
 }
 
@@ -59,7 +60,7 @@ impl Checks {
         (at.elapsed() < CHECK_REPEATED).then(|| check.clone())
     }
 
-    /// For the machine's health.
+    /// A warning for the machine's health report, if the last two local probes both failed.
     pub(crate) fn warning(&self) -> Option<String> {
         let [before, last] = self.local.lock().clone();
         before.and(last).map(|found| {
@@ -90,7 +91,7 @@ impl Checks {
         }
     }
 
-    /// An instance at a loopback address is for development, where containers that come and go by themselves would only confuse.
+    /// Runs the local probes. Skips development instances (at a loopback address), where unexpected probe containers would confuse the user.
     async fn probe_locally(&self, network: &TaskNetwork, docker: &Docker) {
         let own = network
             .installed
@@ -117,7 +118,7 @@ impl Checks {
                 .iter()
                 .find(|hop| !hop.is_optional())
                 .map(BlockedHop::to_string),
-            // The error names a container, and each new text is an entry in the Raft log.
+            // Use a fixed text: the error names a container, and every new text costs an entry in the Raft log.
             Err(_) => Some("its container or link could not be created".to_owned()),
         };
         let mut local = self.local.lock();

@@ -21,7 +21,7 @@ const SMALL_BYTES: usize = 64;
 const TRIES: usize = 4;
 const TRY_WAIT: Duration = Duration::from_millis(500);
 
-/// By instance, one sentence for each peer that does not answer as it should.
+/// Pings each peer's gateway. Returns a description of the problem for each peer that fails, by instance id.
 pub(super) async fn problems(
     own: OwnNetwork,
     mtu: u32,
@@ -79,7 +79,7 @@ async fn unanswered(targets: &BTreeSet<Ipv4Addr>, bytes: usize) -> io::Result<BT
     Ok(waiting)
 }
 
-/// All but the type is zero, so the checksum is the complement of the first word.
+/// Builds an ICMP echo request. Only the type is nonzero, so the checksum is the complement of the first word.
 fn echo_request(bytes: usize) -> Vec<u8> {
     let mut packet = vec![ECHO_REQUEST, 0, !ECHO_REQUEST, !0];
     packet.resize(bytes, 0);

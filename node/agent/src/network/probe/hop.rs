@@ -1,4 +1,4 @@
-//! The hops that a probe tries, and for each firewall the command that opens one.
+//! The network paths (hops) that probes test, and the ufw, firewalld or nftables commands that unblock each path.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,9 +12,9 @@ const DOCKER_BRIDGE: &str = "docker0";
 /// A port of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
-    /// Otherwise TCP.
+    /// True for UDP, false for TCP.
     pub is_udp: bool,
-    /// Its number.
+    /// The port number.
     pub number: u16,
     /// What it is for, such as "DNS".
     pub purpose: &'static str,
@@ -61,21 +61,21 @@ pub enum HostFirewall {
     Ufw,
     /// firewalld runs.
     Firewalld(Zones),
-    /// Neither: rules of the operator's own, or none.
+    /// The machine has hand-written rules, or no firewall.
     #[default]
     Other,
 }
 
-/// The zones of links; `None` for firewalld's default zone.
+/// The firewalld zones of the machine's interfaces. `None` means the default zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Zones {
-    /// Of the link by which other machines connect.
+    /// The zone of the interface through which other machines connect.
     pub uplink: Option<String>,
-    /// Of Docker's bridge.
+    /// The zone of Docker's bridge.
     pub bridge: Option<String>,
 }
 
-/// `None` unless firewalld runs.
+/// Asks firewalld for the zones. Returns `None` if firewalld is not running.
 async fn zones(host: Option<Ipv4Addr>) -> Option<Zones> {
     let default = run("firewall-cmd", &["--get-default-zone"], "")
         .await
@@ -106,7 +106,7 @@ async fn zones(host: Option<Ipv4Addr>) -> Option<Zones> {
 }
 
 impl Zones {
-    /// `active` is what `firewall-cmd --get-active-zones` prints. A zone of the machine's own network wins over that of its link.
+    /// Parses the output of `firewall-cmd --get-active-zones`. A zone that matches the machine's address wins over the interface's zone.
     fn parse(active: &str, default: &str, uplink: Option<(&str, Ipv4Addr)>) -> Self {
         let (mut zone, mut members) = ("", Vec::new());
         for line in active.lines() {
@@ -136,7 +136,7 @@ impl Zones {
 }
 
 impl HostFirewall {
-    /// `host` is the address by which other instances know this machine.
+    /// Detects the firewall. `host` is the address by which other instances know this machine.
     pub(crate) async fn detect(host: Option<Ipv4Addr>) -> Self {
         let ufw = tokio::fs::read_to_string("/etc/ufw/ufw.conf").await;
         if let Some(zones) = zones(host).await {
@@ -148,7 +148,7 @@ impl HostFirewall {
         }
     }
 
-    /// Opens ports for the packets of one link, or of all.
+    /// The command that opens `ports` on `link`, or on all interfaces if `link` is `None`.
     fn allow(&self, link: Option<&str>, ports: &[HostPort]) -> String {
         let by_protocol = ["tcp", "udp"].into_iter().filter_map(|protocol| {
             let ports = ports.iter().filter(|port| port.protocol() == protocol);
@@ -202,7 +202,7 @@ fn firewall_cmd(options: impl IntoIterator<Item = String>) -> String {
     )
 }
 
-/// For a machine whose firewall is not known here.
+/// Advice for opening `port` on another machine, whose firewall is unknown.
 pub(super) fn allow_elsewhere(port: HostPort) -> String {
     let [ufw, firewalld] = [HostFirewall::Ufw, HostFirewall::Firewalld(Zones::default())]
         .map(|it| it.allow(None, &[port]));
@@ -231,13 +231,13 @@ pub enum BlockedHop {
 }
 
 impl BlockedHop {
-    /// Whether an operator may want it blocked.
+    /// Whether an operator may have blocked this path on purpose.
     #[must_use]
     pub fn is_optional(&self) -> bool {
         *self == Self::ToHostPorts
     }
 
-    /// A command if the firewall is ufw or firewalld.
+    /// How to unblock the path: usually a command for ufw and firewalld, and the rules to add for other firewalls.
     #[must_use]
     pub fn fix(&self, firewall: &HostFirewall) -> String {
         use HostFirewall::{Firewalld, Other, Ufw};

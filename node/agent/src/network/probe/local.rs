@@ -1,4 +1,4 @@
-//! The probes that need only this machine.
+//! Network probes within one machine: from tasks to the agent's services, between tasks, and from a simulated outside host.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -15,10 +15,10 @@ use crate::network::support::ETHERNET_MTU;
 use crate::network::{namespace, netfilter};
 use crate::runtime::Docker;
 
-/// Stands for any port that a task has on its machine.
+/// A sample port that represents any host port of a task.
 const HOST_PORT: u16 = 6579;
 
-/// What of Quorate is on the machine.
+/// Describes which parts of Quorate are installed on the machine under test.
 #[derive(Clone, Copy)]
 pub(crate) struct Site {
     pub(crate) wants_task_network: bool,
@@ -85,7 +85,7 @@ impl Service {
     }
 }
 
-/// The namespace of a container that has started, with a task's link.
+/// A simulated task: a probe container's network namespace, connected by the same kind of link as a real task.
 pub(super) struct LocalProbes {
     site: Site,
     mtu: u32,
@@ -95,7 +95,7 @@ pub(super) struct LocalProbes {
 }
 
 impl LocalProbes {
-    /// Other instances can reach the task from here on.
+    /// Creates the simulated task. Other instances can reach it once this returns.
     pub(super) async fn start(
         docker: &Docker,
         netlink: &Netlink,
@@ -147,7 +147,7 @@ impl LocalProbes {
         probed
     }
 
-    /// `other` is where another task answers.
+    /// Probes the paths from containers to this machine. `other` is the echo address of a second simulated task.
     async fn to_machine(
         &self,
         docker: &Docker,
@@ -185,7 +185,7 @@ impl LocalProbes {
                 any_port.is_reached(from)
             )
         });
-        // Not `try_join`, which would drop the second before it has removed its container.
+        // `try_join` could drop `of_bridged` before it has removed its container.
         let (of_task, of_bridged) = tokio::join!(of_task, of_bridged);
         let (of_bridged, is_forwarded, reaches_host_ports) = of_bridged?;
         let mut blocked = summarize(&services, &of_task?, &of_bridged);
@@ -240,7 +240,7 @@ fn summarize(services: &[Service], of_task: &[Outcome], of_bridged: &[Outcome]) 
     .collect()
 }
 
-/// Runs the local probes for another process than the agent.
+/// Runs the local probes from a process other than the agent, such as `quorate doctor`.
 pub(crate) async fn probe_tasks(docker: &Docker, mut site: Site) -> io::Result<Vec<BlockedHop>> {
     let (netlink, _turn) = (Netlink::connect()?, claim_when_free("doctor").await?);
     if let Some(own) = site.own
@@ -266,18 +266,18 @@ pub(crate) async fn probe_tasks(docker: &Docker, mut site: Site) -> io::Result<V
     blocked
 }
 
-/// What the firewall does with a port, for a machine that no rule names.
+/// Whether the firewall lets an unknown outside host reach a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// A probe got through.
     Open,
-    /// It did not.
+    /// The probe got no response.
     Closed,
-    /// The port is in use and returns no probe, and another one is closed.
+    /// The port is in use and cannot be probed. A free port was probed instead, and was closed.
     ClosedByDefault,
 }
 
-/// One result for each port. Needs root, and no Docker.
+/// Probes each port from a simulated outside host. Needs root, but not Docker.
 pub async fn reach_from_outside(ports: &[HostPort]) -> io::Result<Vec<Reach>> {
     let (netlink, spare) = (Netlink::connect()?, SpareAddresses::claim()?);
     let addresses = (spare.host, spare.probes[0]);

@@ -1,4 +1,5 @@
-//! Proves with real packets that a machine gives tasks what they need. `doctor`, `join`, `network check` and the agent use it.
+//! Tests with real packets that tasks on this machine have the connectivity they need. Used by `doctor`, `join`, `network check`
+//! and the agent.
 //!
 //! ```text
 //! container with a task's link --> DNS, metadata, Service Connect <-- container on Docker's bridge

@@ -14,11 +14,11 @@ use super::sockets::{ECHO_PORT, IP_AND_UDP_HEADER_BYTES, Origin, SMALL_BYTES};
 use super::wiring::{Probe, probe_address};
 use crate::network::firewall::Peer;
 
-/// The other instance may still be starting its container.
+/// How long to wait for a peer's probe, whose container may still be starting.
 const PEER_LIMIT: Duration = Duration::from_secs(10);
 const LISTENERS_MAX: usize = 16;
 
-/// By instance, why its probe is not reached from this instance's probe or proxy.
+/// Probes each peer from this instance's probe task and proxy. Returns the problems by instance id.
 pub(super) async fn unreached(
     task: &Probe,
     mtu: u32,
@@ -59,7 +59,7 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// Those of the next such machine, so that each is tested by another one and not by all.
+    /// The listeners of the next serving machine in address order, so that each machine is not tested by all the others.
     pub(super) fn after(table: &Table, own: Ipv4Addr) -> Option<Self> {
         let serving = table.values().filter_map(|value| match value {
             Value::Ingress(one) if one.is_available && one.failed_balancers.is_empty() => {
@@ -81,7 +81,7 @@ impl Listeners {
         })
     }
 
-    /// One sentence for each port that takes no connection from this machine.
+    /// Describes each port to which this machine cannot connect.
     pub(super) async fn problems(&self) -> io::Result<Vec<String>> {
         let connected = try_join_all(
             self.addresses

@@ -1,4 +1,4 @@
-//! The exchanges of probes. Each returns whether an answer came in time.
+//! The socket operations of probes: TCP connects, DNS queries and UDP echoes. Each reports whether a response arrived in time.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,13 +18,13 @@ use crate::network::namespace;
 pub(super) const ECHO_PORT: u16 = 7;
 pub(super) const IP_AND_UDP_HEADER_BYTES: usize = 28;
 pub(super) const SMALL_BYTES: usize = 32;
-/// Allows for one lost SYN.
+/// The timeout for a response. It allows for one lost SYN.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const RESEND_AFTER: Duration = Duration::from_millis(400);
 /// The first byte of an echo. Only a request is answered, so two probes cannot keep each other busy.
 const REQUEST: u8 = 0;
 const REPLY: u8 = 1;
-/// With the id 81, for the address of `localhost`, which the DNS server of tasks knows itself.
+/// A DNS query (id 81) for `localhost`, which the tasks' DNS server answers without forwarding.
 const DNS_QUERY: &[u8] = b"\0\x51\x01\0\0\x01\0\0\0\0\0\0\x09localhost\0\0\x01\0\x01";
 
 /// Where a socket is opened.
@@ -64,7 +64,7 @@ impl Origin<'_> {
         let is_answer = |reply: &[u8]| {
             reply.starts_with(&DNS_QUERY[..2]) && reply.ends_with(&Ipv4Addr::LOCALHOST.octets())
         };
-        // The data plane may be busy, which the kernel is not.
+        // Allow extra time, because the response comes from the data plane, which may be busy, and not from the kernel.
         let silent = self
             .exchange([server].into(), DNS_QUERY, is_answer, 2 * ANSWER_LIMIT)
             .await?;
@@ -118,7 +118,7 @@ impl Origin<'_> {
         Ok(waiting)
     }
 
-    /// Returns datagrams until it is dropped.
+    /// Runs a UDP echo server until the returned handle is dropped.
     pub(super) fn echo(self, address: SocketAddrV4) -> io::Result<AbortOnDropHandle<()>> {
         let socket = self.socket(Type::DGRAM)?;
         socket.bind(&address.into())?;
@@ -139,13 +139,13 @@ impl Origin<'_> {
 pub(super) struct TestListener {
     pub(super) address: SocketAddrV4,
     echo: Option<AbortOnDropHandle<()>>,
-    /// The kernel completes handshakes for it.
+    /// The TCP listener. It never accepts, because the kernel completes handshakes by itself.
     _listener: Option<Socket>,
 }
 
 impl TestListener {
-    /// A program that has the TCP port on all addresses answers in its place. One that has the UDP port would not answer, so another port is
-    /// tested, which shows the firewall's default.
+    /// Listens on `port`. If another program holds the TCP port, that program responds to the probe instead. A program that holds
+    /// the UDP port would not respond, so a free port is tested, which shows the firewall's default policy.
     pub(super) fn open(host: Ipv4Addr, port: HostPort) -> io::Result<Self> {
         let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
         let mut address = SocketAddrV4::new(host, port.number);

@@ -14,10 +14,10 @@ use crate::network::links::{Veth, add_veth};
 use crate::network::names::{OUTSIDE_PROBE_PREFIX, VETH_PREFIX};
 use crate::network::netlink::{Link, Netlink};
 
-/// Link-local, so no network routes it.
+/// The start of the spare address range. It is link-local, so no network routes it.
 const SPARE_FIRST: Ipv4Addr = Ipv4Addr::new(169, 254, 81, 0);
 const SPARE_BLOCKS: u32 = 64;
-/// An agent keeps its probe for less than this after a check.
+/// How long to wait for a claim. It exceeds the time that an agent keeps its probe after a check.
 const CLAIM_LIMIT: Duration = Duration::from_secs(30);
 const CLAIM_RETRY: Duration = Duration::from_millis(100);
 
@@ -26,7 +26,7 @@ pub(crate) fn probe_address(subnet: Ipv4Net) -> Ipv4Addr {
     subnet.broadcast()
 }
 
-/// An abstract socket, which the kernel frees with the process.
+/// Takes a machine-wide lock by binding an abstract socket, which the kernel frees when the process exits.
 fn claim(name: &str) -> io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!(
         "quorate-probe-{name}"
@@ -45,9 +45,9 @@ pub(super) async fn claim_when_free(name: &str) -> io::Result<UnixDatagram> {
     }
 }
 
-/// Addresses outside the task network, which are this process's until it drops them.
+/// Addresses outside the task network, reserved for this process until the value is dropped.
 pub(super) struct SpareAddresses {
-    /// For the machine's end of a link.
+    /// The address for the machine's end of a link.
     pub(super) host: Ipv4Addr,
     pub(super) probes: [Ipv4Addr; 2],
     _claim: UnixDatagram,
@@ -72,7 +72,7 @@ impl SpareAddresses {
 #[derive(Clone, Copy)]
 pub(super) enum LinkKind {
     Task,
-    /// No rule names it, so it gets what the machine gives to strangers.
+    /// No firewall rule names this link, so it is treated like an unknown outside host.
     Outside,
 }
 
@@ -93,7 +93,7 @@ impl Probe {
         mtu: u32,
     ) -> io::Result<Self> {
         let name = match kind {
-            // The letter keeps the agent from taking it for the link of a task that has ended.
+            // The `p` keeps the agent from deleting this link as the leftover of an ended task.
             LinkKind::Task => format!("{VETH_PREFIX}p{:08x}", address.to_bits()),
             LinkKind::Outside => format!("{OUTSIDE_PROBE_PREFIX}{:08x}", address.to_bits()),
         };
@@ -118,7 +118,7 @@ impl Probe {
         })
     }
 
-    /// Removes the link now. The kernel would take a moment.
+    /// Removes the link immediately. The kernel's own cleanup after the namespace closes is delayed.
     pub(super) async fn remove(self, netlink: &Netlink) {
         let _ = netlink.delete_link(&self.link).await;
     }

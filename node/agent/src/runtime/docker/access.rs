@@ -22,7 +22,7 @@ use crate::network::namespace;
 use crate::runtime::access::{Container, Counters, LogSource, Piece, Pieces};
 use crate::runtime::session_io::SessionIo;
 
-/// The engine answers all waiting requests for statistics once a second.
+/// The number of concurrent statistics requests. The engine answers all waiting requests once a second.
 const STATS_AT_ONCE: usize = 64;
 const STATS_WAIT: Duration = Duration::from_secs(4);
 /// The engine records a command's exit code shortly after its output ends.
@@ -39,7 +39,7 @@ pub(crate) struct DockerAccess(
 /// By container, its network mode and its first process.
 type Sampled = std::collections::BTreeMap<String, (String, Option<i64>)>;
 
-/// `pid` if it is a process of the container here. An engine on another machine or in another namespace has other numbers.
+/// Returns `pid` if it is a process of the container on this machine. A remote engine, or one in another pid namespace, has other pids.
 fn local_pid(pid: Option<i64>, runtime_id: &str) -> Option<i64> {
     pid.filter(|pid| {
         fs::read_to_string(format!("/proc/{pid}/cgroup"))
@@ -66,7 +66,7 @@ fn network_totals(table: &str) -> [u64; 2] {
 }
 
 impl DockerAccess {
-    /// Reading the engine's files is several times faster than its API, and shows when rotation has lost lines.
+    /// Finds the container's log files, or falls back to the API. Files are several times faster, and show when rotation has lost lines.
     pub(crate) async fn log_source(&self, runtime_id: &str) -> Result<LogSource, String> {
         let found = self
             .0
@@ -168,7 +168,7 @@ impl DockerAccess {
             .await?
             .ok()?;
         let memory = stats.memory_stats?;
-        // As `docker stats` has it: without the page cache that can be reclaimed. The first name is cgroup v1's.
+        // Like `docker stats`, exclude the reclaimable page cache. The first key is for cgroup v1.
         let cache = memory.stats.and_then(|stats| {
             stats
                 .get("total_inactive_file")
@@ -244,7 +244,7 @@ impl DockerAccess {
             .await
             .map_err(failed)?
             .id;
-        // The engine then frames a terminal's output too. The client library would hold back unframed output until a newline.
+        // With `tty: false`, the engine frames even a terminal's output. The client library would buffer unframed output until a newline.
         let started = self
             .0
             .start_exec(
@@ -288,7 +288,7 @@ impl DockerAccess {
             () = io.output.closed() => {}
         }
         self.hang_up(runtime_id, &id).await;
-        Err("the client left".to_owned())
+        Err("the client disconnected".to_owned())
     }
 
     /// Sends SIGHUP to a command that still runs. The engine has no call that ends a command.
@@ -307,7 +307,7 @@ impl DockerAccess {
         }
     }
 
-    /// Fails only for a command that has ended.
+    /// Resizes the command's terminal. Errors are ignored, because they mean that the command has exited.
     async fn resize(&self, exec_id: &str, size: TerminalSize) {
         let _ = self
             .0
@@ -321,7 +321,7 @@ impl DockerAccess {
             .await;
     }
 
-    /// Without root the agent cannot enter the container's network, and reaches only mapped ports.
+    /// Connects to a port inside the container. Without root, the agent cannot enter the container's network and reaches only mapped ports.
     pub(crate) async fn connect(&self, container: &Container, port: u16) -> io::Result<TcpStream> {
         let found = self
             .0

@@ -1,4 +1,4 @@
-//! The Docker client library, which no other file names, and how its errors are read.
+//! Re-exports the Docker client library (bollard), so that no other file depends on it directly, and converts its errors.
 
 pub(super) use bollard::auth::DockerCredentials;
 pub(super) use bollard::container::LogOutput;
@@ -38,6 +38,7 @@ pub(super) fn with_url_safe_credentials(engine: Engine) -> Engine {
     })
 }
 
+/// Wraps an engine error. `doing` is a verb phrase that follows "cannot", such as "list containers".
 pub(super) fn failed(doing: &'static str) -> impl FnOnce(EngineError) -> RuntimeError {
     move |error| RuntimeError::Docker {
         doing,
@@ -45,7 +46,7 @@ pub(super) fn failed(doing: &'static str) -> impl FnOnce(EngineError) -> Runtime
     }
 }
 
-/// The engine's own words, without the client's around them.
+/// The engine's error message, without the client library's prefix.
 pub(super) fn text(error: &EngineError) -> String {
     match error {
         EngineError::DockerResponseServerError { message, .. } => message.clone(),
@@ -58,7 +59,7 @@ pub(super) fn is_status(error: &EngineError, status: u16) -> bool {
     matches!(error, EngineError::DockerResponseServerError { status_code, .. } if *status_code == status)
 }
 
-/// 404: it is gone. 409: it does not run (signal), or it is being removed (remove).
+/// Treats 404 (already gone) and 409 (not running, or already being removed) as success.
 pub(super) fn absent_is_fine(result: Result<(), EngineError>) -> Result<(), EngineError> {
     match result {
         Err(error) if is_status(&error, 404) || is_status(&error, 409) => Ok(()),

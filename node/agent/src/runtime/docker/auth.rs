@@ -69,7 +69,7 @@ pub(super) async fn of_host(image: &str, configured: Option<String>) -> Option<D
     find(&config.auths, image)?.credentials()
 }
 
-/// The parser's message could quote a password, so only the position is logged.
+/// Parses JSON credentials. Only an error's position is logged, because its message could quote a password.
 fn parse<T: serde::de::DeserializeOwned>(what: &str, bytes: &[u8]) -> Option<T> {
     let parsed = serde_json::from_slice(bytes);
     parsed
@@ -152,7 +152,7 @@ async fn ask_helper(helper: &str, image: &str) -> Option<DockerCredentials> {
         .ok()?;
     // A helper that does not read its input may still answer.
     let _ = child.stdin.take()?.write_all(server.as_bytes()).await;
-    // It fails if it has no credentials for this registry, which is normal for a public one.
+    // The helper fails if it has no credentials for this registry, which is normal for a public registry.
     let output = timeout(HELPER_WAIT, child.wait_with_output())
         .await
         .ok()?

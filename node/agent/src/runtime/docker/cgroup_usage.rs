@@ -1,7 +1,7 @@
 //! A container's CPU time and memory from its cgroup's files, which costs far less than the engine's statistics.
 
-/// `cgroups` is `/proc/PID/cgroup` of a process in the container, and `read` takes a path below `/sys/fs/cgroup`.
-/// Returns nanoseconds, and bytes without the page cache that can be reclaimed.
+/// Returns the CPU time in nanoseconds, and the memory in bytes without the reclaimable page cache. `cgroups` is the content of
+/// `/proc/PID/cgroup` for a process in the container. `read` reads a path below `/sys/fs/cgroup`.
 pub(super) fn of(
     cgroups: &str,
     id: &str,

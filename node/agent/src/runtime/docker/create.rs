@@ -1,4 +1,4 @@
-//! A container's specification as the body of Docker's create request. Pure.
+//! Converts a container's specification into the body of Docker's create request. This module does no I/O.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -12,7 +12,7 @@ use crate::firelens::BUFFER_LIMIT;
 use crate::runtime::options::{Device, HostEntry, LinuxParameters, SystemControl};
 use crate::runtime::{ContainerSpec, Key, NetworkMode, Port};
 
-/// Billionths of a CPU, Docker's unit, in one of ECS's 1024ths.
+/// Docker's `NanoCpus` per ECS CPU unit (1/1024 of a core).
 const NANO_PER_UNIT: u64 = 1_000_000_000 / 1024;
 const MIB: i64 = 1024 * 1024;
 /// Rotation of `json-file` logs, unless the definition says otherwise.
@@ -44,7 +44,7 @@ pub(super) fn non_blank(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Those of the definition, or else the instance's.
+/// The DNS servers from the task definition, or else the instance's resolver.
 pub(super) fn name_servers(stated: &[String], resolver: Option<Ipv4Addr>) -> Option<Vec<String>> {
     non_empty(stated).or_else(|| Some(vec![resolver?.to_string()]))
 }
@@ -71,7 +71,7 @@ pub(super) fn sysctls<'a>(
 
 pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateBody {
     let options = &spec.options;
-    // A container that joins the holder's network gets its hostname, DNS and ports from there.
+    // A container that joins the network of the task's pause container gets its hostname, DNS and ports from there.
     let joins = matches!(spec.network, NetworkMode::Awsvpc(_)) || prepared.shares_none_network;
     let ports = if joins || spec.network == NetworkMode::Host {
         &[]
@@ -277,7 +277,7 @@ fn log_config(spec: &ContainerSpec, prepared: &Prepared) -> HostConfigLogConfig 
                     .entry(name.to_owned())
                     .or_insert_with(|| value.to_owned());
             }
-            // `json-file` destroys the character at which it splits a long line.
+            // Prefer `local`, because `json-file` corrupts a multibyte character at which it splits a long line.
             if spec.options.is_awslogs && prepared.can_read_local_logs {
                 options.insert("compress".to_owned(), "false".to_owned());
                 "local"
@@ -293,7 +293,7 @@ fn log_config(spec: &ContainerSpec, prepared: &Prepared) -> HostConfigLogConfig 
     }
 }
 
-/// ECS passes no `cpu`, 0 and 1 on as 2, the least that the kernel takes. Docker would read 0 as 1024.
+/// The CPU shares for Docker. Like ECS, this raises 0 and 1 to 2, the kernel's minimum. Docker would treat 0 as 1024.
 fn shares(units: u64) -> u64 {
     units.max(2)
 }

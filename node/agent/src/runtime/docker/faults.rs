@@ -7,16 +7,16 @@ use rustix::process::{Resource, getrlimit};
 use super::{Docker, image_store};
 use crate::network::has_docker_chains;
 
-/// With less than this, hardly an image can be pulled or a container created.
+/// With less free space than this, pulling an image or creating a container will almost always fail.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 const FREE_INODES_MIN: u64 = 1_000;
-/// A tenth of a large disk is a lot of room, so a warning also needs less than this.
+/// A low-space warning also requires less free space than this, because a tenth of a large disk is plenty.
 const WARN_BELOW_BYTES: u64 = 20 << 30;
 
 const CHAINS_MISSING: &str = "Docker's firewall chains are gone, so tasks with ports cannot start and bridged tasks reach no other machine. \
                               Restart Docker: systemctl restart docker";
 
-/// Of the file system of Docker's data directory.
+/// The state of the file system that holds Docker's data directory.
 #[derive(Clone, Copy)]
 struct Disk {
     is_read_only: bool,
@@ -36,8 +36,8 @@ impl Disk {
         })
     }
 
-    /// The texts have no figures, because each new text is an entry in the Raft log.
-    fn judge(self, directory: &str) -> MachineHealth {
+    /// Describes the disk's problem or warning. The texts contain no measurements, because every new text costs a Raft log entry.
+    fn assess(self, directory: &str) -> MachineHealth {
         let ((bytes, all_bytes), (inodes, all_inodes)) = (self.bytes, self.inodes);
         let problem = if self.is_read_only {
             Some("is read-only. Check the disk with dmesg, and mount it read-write")
@@ -53,13 +53,13 @@ impl Disk {
         } else {
             (inodes < all_inodes / 10).then_some("has less than 10% of its inodes free")
         };
-        let say = |what: Option<&str>| {
+        let describe = |what: Option<&str>| {
             what.map(|what| format!("Docker's data directory {directory} {what}"))
                 .unwrap_or_default()
         };
         MachineHealth {
-            problem: say(problem),
-            warning: say(warning.filter(|_| problem.is_none())),
+            problem: describe(problem),
+            warning: describe(warning.filter(|_| problem.is_none())),
         }
     }
 }
@@ -72,7 +72,7 @@ impl Docker {
         host.is_none_or(|host| host.is_empty() || host.starts_with("unix://"))
     }
 
-    /// `task-open-files`, if this machine allows as many. An engine that does not would start no container.
+    /// The `task-open-files` limit, if this machine allows that many. With too high a limit, the engine would start no container.
     pub(super) fn open_files(&self) -> Option<i64> {
         let (wanted, allowed) = (
             self.config.task_open_files,
@@ -97,14 +97,14 @@ impl Docker {
             return MachineHealth::default();
         }
         let directories = self.directories();
-        let judge = move || {
+        let assess = move || {
             let each = directories
                 .iter()
-                .filter_map(|path| Some(Disk::of(path)?.judge(path)));
+                .filter_map(|path| Some(Disk::of(path)?.assess(path)));
             each.min_by_key(|health| (health.problem.is_empty(), health.warning.is_empty()))
         };
-        let judged = tokio::task::spawn_blocking(judge).await;
-        let mut health = judged.ok().flatten().unwrap_or_default();
+        let assessed = tokio::task::spawn_blocking(assess).await;
+        let mut health = assessed.ok().flatten().unwrap_or_default();
         if health.problem.is_empty()
             && has_docker_chains().await == Some(false)
             && self.needs_chains().await
@@ -114,7 +114,7 @@ impl Docker {
         health
     }
 
-    /// An engine with `iptables: false` does not masquerade, and the bridge of a rootless one is in another network namespace.
+    /// Whether Docker's NAT chains should exist here. They do not with `iptables: false`, or if a rootless engine has its own namespace.
     async fn needs_chains(&self) -> bool {
         let bridge = self.engine.inspect_network("bridge", None).await;
         let options = bridge.ok().and_then(|it| it.options).unwrap_or_default();
@@ -142,7 +142,7 @@ mod tests {
                 bytes,
                 inodes,
             };
-            let health = disk.judge("/d");
+            let health = disk.assess("/d");
             format!("{}|{}", health.problem, health.warning)
                 .replace("Docker's data directory /d ", "")
         };

@@ -1,8 +1,8 @@
-//! How a Docker engine is asked for the GPUs of a container.
+//! Builds Docker's device request for a container's GPUs.
 
 use super::api::DeviceRequest;
 
-/// Asks for the devices of NVIDIA's with these ids, if there are any.
+/// Requests the NVIDIA GPUs with these ids. Returns `None` if there are none.
 pub(super) fn requests(ids: &[String]) -> Option<Vec<DeviceRequest>> {
     if ids.is_empty() {
         return None;

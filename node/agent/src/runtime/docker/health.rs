@@ -1,15 +1,15 @@
-//! Health checks by the engine: what it is told to do, and what it says came of it.
+//! Converts health checks to Docker's configuration, and Docker's results to health statuses. The engine runs the checks.
 
 use super::api::{ContainerState, ContainerSummary, HealthConfig, HealthStatusEnum};
 use crate::runtime::{Health, HealthCheck, HealthStatus};
 
-/// The engine's.
+/// Docker's default number of retries.
 pub(super) const DEFAULT_RETRIES: i64 = 3;
 const NANO_PER_S: i64 = 1_000_000_000;
-/// The engine takes 0 for "as the image says", and refuses anything shorter than this.
+/// The shortest start period that Docker accepts. Zero would mean "use the image's value".
 const NO_START_PERIOD_NANO: i64 = 1_000_000;
 
-/// What the engine is told. Without a check it is told so, or it would carry out the image's own, which ECS does not.
+/// Docker's configuration for `check`. `None` explicitly disables the image's own check, which ECS does not run.
 pub(super) fn config(check: Option<&HealthCheck>) -> HealthConfig {
     let Some(check) = check else {
         return HealthConfig {
@@ -31,7 +31,7 @@ pub(super) fn config(check: Option<&HealthCheck>) -> HealthConfig {
     }
 }
 
-/// The same with what ECS cannot say. The engine takes what is absent from the image.
+/// Like [`config`], with Quorate's extensions to the task definition applied. The engine takes unset values from the image.
 pub(super) fn extended(
     check: Option<&HealthCheck>,
     extensions: &quorate_resources::extensions::Extensions,
@@ -55,7 +55,7 @@ pub(super) fn extended(
 }
 
 impl super::Docker {
-    /// Without a check, the task would never become healthy.
+    /// Fails if the image has no `HEALTHCHECK`, because the task would then never become healthy.
     pub(super) async fn require_health_check(&self, image: &str) -> Result<(), String> {
         let found = self
             .engine
@@ -72,7 +72,8 @@ impl super::Docker {
     }
 }
 
-/// How well a container in a list is; nothing if nothing is checked. Engines of all versions put it behind the time: `Up 5 minutes (healthy)`.
+/// Parses the health from a listing's status text, such as `Up 5 minutes (healthy)`, which all engine versions have. `None`
+/// without a check.
 pub(super) fn of_summary(summary: &ContainerSummary) -> Option<HealthStatus> {
     let (_, health) = summary.status.as_deref()?.rsplit_once('(')?;
     match health.trim_end_matches(')') {
@@ -83,14 +84,14 @@ pub(super) fn of_summary(summary: &ContainerSummary) -> Option<HealthStatus> {
     }
 }
 
-/// How well a container is that was looked at by itself, with the newest of what its check printed.
+/// The health of an inspected container, with the output of its latest check.
 pub(super) fn of_state(state: &ContainerState, retries: i64) -> Health {
     let Some(health) = &state.health else {
         return Health::default();
     };
     let status = match health.status {
         Some(HealthStatusEnum::HEALTHY) => HealthStatus::Healthy,
-        // The engine calls a container unhealthy from a pause until its next check passes.
+        // After a pause, the engine reports "unhealthy" until the next check passes. Ignore that.
         Some(HealthStatusEnum::UNHEALTHY) if health.failing_streak.unwrap_or(0) < retries => {
             if health
                 .log

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::config::PullBehavior;
 use crate::runtime::RuntimeError;
 
-/// The longest pause between two rounds. It is shorter where `image-cleanup-age` is.
+/// The longest pause between cleanup rounds. A shorter `image-cleanup-age` shortens the pause.
 const ROUND_EVERY: Duration = Duration::from_secs(60);
 const ROUND_EVERY_LEAST: Duration = Duration::from_secs(1);
 /// Under disk pressure an image is kept this long, so that it is not removed between its pull and the creation of its container.
@@ -25,9 +25,9 @@ const AGE_UNDER_PRESSURE: Duration = Duration::from_secs(120);
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Record {
-    /// The names under which it was pulled.
+    /// The names under which the image was pulled.
     references: BTreeSet<String>,
-    /// It was on this machine before the agent pulled it.
+    /// The image was on this machine before the agent pulled it, so it is never removed.
     is_foreign: bool,
     last_used_ms: i64,
 }
@@ -39,7 +39,7 @@ pub(super) struct PulledImages {
 }
 
 impl PulledImages {
-    /// A file that cannot be read means that no image is removed.
+    /// Loads the records. If the file is unreadable, the images that it listed are never removed.
     pub(super) fn load(path: PathBuf) -> Self {
         let records = std::fs::read(&path)
             .ok()
@@ -54,7 +54,7 @@ impl PulledImages {
         self.records.lock().contains_key(id)
     }
 
-    /// Whether it pulled the image under such a name.
+    /// Whether this agent pulled the image under a name that `is_name` accepts.
     pub(super) fn has_as(&self, id: &str, is_name: impl Fn(&str) -> bool) -> bool {
         let records = self.records.lock();
         records
@@ -62,7 +62,7 @@ impl PulledImages {
             .is_some_and(|record| record.references.iter().any(|name| is_name(name)))
     }
 
-    /// A container is about to use the image. `pull` is the reference that was pulled, and whether that brought the image.
+    /// Records that a container is about to use the image. `pull` is the pulled reference, and whether the image was new to this machine.
     pub(super) fn note_use(&self, id: &str, pull: Option<(&str, bool)>) {
         let mut records = self.records.lock();
         let is_changed = pull.is_some_and(|(reference, is_new)| {
@@ -70,7 +70,7 @@ impl PulledImages {
                 is_foreign: !is_new,
                 ..Record::default()
             });
-            // Another container's pull may have brought it a moment ago.
+            // A concurrent pull for another container may have wrongly recorded the image as foreign.
             record.is_foreign &= !is_new;
             record.references.insert(reference.to_owned())
         });
@@ -128,7 +128,7 @@ impl Docker {
             let has_work = self.config.image_pull_behavior != PullBehavior::PreferCached
                 && !self.pulled_images.records.lock().is_empty();
             if has_work && let Err(error) = self.clean_images_once().await {
-                warn!(%error, "unused images were not removed");
+                warn!(%error, "cannot remove unused images; will retry");
             }
         }
     }
@@ -170,7 +170,7 @@ impl Docker {
             }
         }
         match self.engine.inspect_image(id).await {
-            // Somebody else gave it a name.
+            // Keep an image that someone else has tagged.
             Ok(found)
                 if found
                     .repo_tags

@@ -1,4 +1,4 @@
-//! What depends on the engine's image store. The containerd store is the default of a new Docker 29.
+//! The differences between Docker's classic image store and the containerd store, which is the default in new Docker 29 installations.
 
 use super::api::{ImageInspect, SystemInfo};
 use super::reference::familiar_name;
@@ -26,12 +26,12 @@ impl ImageStore {
     /// Whether the image was pulled, and not built or loaded here. `is_ours` says that this agent pulled it from the repository of `image`.
     pub(super) fn is_from_registry(self, found: &ImageInspect, image: &str, is_ours: bool) -> bool {
         match self {
-            // One that was built here stays local after it has run from the cluster's registry.
+            // A locally built image still counts as local after it has also been pulled from the cluster's registry.
             Self::Classic => found.repo_digests.iter().flatten().any(|one| {
                 one.contains('@')
                     && one.starts_with(REGISTRY_ADDRESS) == image.starts_with(REGISTRY_ADDRESS)
             }),
-            // It gives every tag a repository digest. From API 1.53 on it also records pulls.
+            // This store gives every tag a repository digest, so digests prove nothing. It records pulls from API 1.53 on.
             Self::Containerd => {
                 let pulls = found
                     .identity

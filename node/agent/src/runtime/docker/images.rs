@@ -25,11 +25,12 @@ use crate::runtime::{
 
 /// A pull that shows no progress for this long is abandoned, as by Amazon's agent.
 const INACTIVITY: Duration = Duration::from_secs(60);
-/// The engine shows progress every 512 KiB, which takes minutes on a slow line. The agent's own proxy notices a stall sooner.
+/// The stall timeout for the cluster's registry. Progress shows every 512 KiB, which takes minutes on a slow link, and the
+/// agent's proxy detects a real stall sooner.
 const INACTIVITY_FROM_CLUSTER: Duration = Duration::from_secs(300);
-/// For the manifest of an image that is cached. A task does not wait longer for a registry that it does not need.
+/// The timeout for pulling a cached image's manifest by digest. It is short because the task does not need the registry.
 const KEEP_DIGEST_WAIT: Duration = Duration::from_secs(5);
-/// After a failure, starts do not wait for a registry again for this long.
+/// After a failed pull by digest, such pulls are skipped for this long.
 const KEEP_DIGEST_AGAIN: Duration = Duration::from_secs(300);
 /// The pauses before further attempts.
 const BACKOFF: [Duration; 3] = [
@@ -37,7 +38,7 @@ const BACKOFF: [Duration; 3] = [
     Duration::from_secs(3),
     Duration::from_secs(9),
 ];
-/// Parts of the errors that another attempt would only repeat.
+/// Substrings of pull errors that a retry cannot fix.
 const PERMANENT: [&str; 7] = [
     "not found",
     "manifest unknown",
@@ -53,7 +54,7 @@ type Attempt = BoxFuture<'static, Result<(), String>>;
 /// The attempts in progress, by image and login. An attempt ends when the last container that waits for it gives up.
 pub(super) type Pulls = Mutex<BTreeMap<(String, Option<RegistryLogin>), WeakShared<Attempt>>>;
 
-/// What this machine has of an image.
+/// Whether this machine has an image, and where the image came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cached {
     Absent,
@@ -64,7 +65,7 @@ enum Cached {
     Present,
 }
 
-/// Whether the registry is asked. A reference with a digest cannot move.
+/// Whether to contact the registry. A reference with a digest always names the same image.
 fn must_pull(behavior: PullBehavior, cached: Cached, has_digest: bool) -> bool {
     match (cached, behavior) {
         (Cached::Local, _) => false,
@@ -85,7 +86,7 @@ impl Docker {
             store.is_from_registry(found, image, self.pulled_images.has_as(id(found), same))
         };
         let cached = match &before {
-            // The name is not ours on Docker Hub.
+            // Never pull the sample, because the project does not own its name on Docker Hub.
             None if is_sample_app(image) => {
                 return Err(StartError::CannotPull(format!(
                     "{image} is in no registry; only `quorate dev` provides it"
@@ -111,7 +112,11 @@ impl Docker {
                 Err(error) if has_fallback => {
                     warn!(image, error, "the pull failed; using the cached image");
                 }
-                Err(error) => return Err(StartError::CannotPull(format!("pull {image}: {error}"))),
+                Err(error) => {
+                    return Err(StartError::CannotPull(format!(
+                        "cannot pull {image}: {error}"
+                    )));
+                }
             }
         }
         let after = if pull_ms.is_some() {
@@ -144,7 +149,7 @@ impl Docker {
         })
     }
 
-    /// The containerd store finds an image by its digest only while the tag points to it, unless it was pulled by that digest.
+    /// Pulls a cached image again by its digest. Otherwise the containerd store finds it by digest only while the tag points to it.
     async fn keep_digest(&self, id: &str, pinned: &str, spec: &ContainerSpec) {
         let has_failed = self
             .digest_pull_failed_at
@@ -170,7 +175,7 @@ impl Docker {
         }
     }
 
-    /// Also whether it was built or loaded here.
+    /// Inspects an image. Also returns whether it was built or loaded on this machine.
     pub(crate) async fn find_image(&self, image: &str) -> Option<(ImageInspect, bool)> {
         let found = self.inspect(image).await.ok()??;
         let is_local = reference::registry(image).is_none()
@@ -300,7 +305,7 @@ impl Docker {
         Ok(true)
     }
 
-    /// Removes an image; content if there is none, or if containers of others need it.
+    /// Removes an image. Succeeds without effect if the image does not exist or a container uses it.
     pub(crate) async fn remove_image(&self, image: &str) -> Result<(), RuntimeError> {
         let removed = self
             .engine
@@ -353,7 +358,8 @@ async fn attempt(
 struct Layers(BTreeMap<Option<String>, (Option<String>, Option<i64>)>);
 
 impl Layers {
-    /// The containerd store repeats itself ten times a second while a download hangs. Unpacking shows no offset, and needs no network.
+    /// Whether `step` shows progress. The containerd store repeats its status ten times a second while a download hangs.
+    /// Unpacking always counts, because it reports no offset and needs no network.
     fn is_progress(&mut self, step: CreateImageInfo) -> bool {
         let is_unpacking = step.status.as_deref() == Some("Extracting");
         let now = (step.status, step.progress_detail.and_then(|it| it.current));
@@ -361,7 +367,7 @@ impl Layers {
     }
 }
 
-/// A cached image of the cluster's registry must not be run by its local name or its id, which no node has authorized.
+/// Rejects running a cached image from the cluster's registry by its local name or id, which would bypass a node's authorization.
 fn check_authorized(spec: &ContainerSpec, cached: Option<&ImageInspect>) -> Result<(), StartError> {
     let names: Vec<&String> = cached
         .iter()
@@ -372,7 +378,7 @@ fn check_authorized(spec: &ContainerSpec, cached: Option<&ImageInspect>) -> Resu
         && names.iter().all(|name| name.starts_with(REGISTRY_ADDRESS))
     {
         return Err(StartError::CannotPull(format!(
-            "{} is of the cluster's registry; name it by its repository there",
+            "{} comes from the cluster's registry; name it by its repository in that registry",
             spec.image
         )));
     }

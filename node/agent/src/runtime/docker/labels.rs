@@ -1,14 +1,14 @@
-//! A container's tag as Docker labels, and back. With the labels of the task definition and those Amazon's agent sets.
+//! Converts a container's `Tag` to Docker labels and back. Also sets the task definition's labels and the labels that Amazon's agent sets.
 
 use std::collections::HashMap;
 
 use crate::runtime::{ContainerSpec, Key, Port, Protocol, Tag, TaskId};
 
-/// Every container of ours has this label, and no other has.
+/// The owning instance. This label identifies the containers that an agent manages.
 pub(super) const INSTANCE: &str = "org.quorate.instance-id";
 pub(super) const TASK: &str = "org.quorate.task-id";
 const TASK_ARN: &str = "org.quorate.task-arn";
-/// What only containers of tasks have; what holds their network has not.
+/// Set on a task's containers, but not on its holder (the pause container that owns the shared namespaces).
 pub(super) const CONTAINER: &str = "org.quorate.container-name";
 const FENCING: &str = "org.quorate.fencing";
 const ESSENTIAL: &str = "org.quorate.essential";
@@ -21,7 +21,7 @@ const STICKY_VOLUMES: &str = "org.quorate.sticky-volumes";
 const ORDERED: &str = "org.quorate.ordered";
 pub(super) const SERVICE: &str = "org.quorate.service";
 const MULTILINE_PATTERN: &str = "org.quorate.multiline-pattern";
-/// On the holder of a task's namespaces: it stays while no container of the task runs.
+/// Set on a holder that must stay even while no container of its task runs.
 pub(super) const KEPT: &str = "org.quorate.kept";
 /// On the holder: the task's address on the task network.
 pub(super) const ADDRESS: &str = "org.quorate.address";
@@ -34,10 +34,10 @@ const ECS_CONTAINER: &str = "com.amazonaws.ecs.container-name";
 const ECS_CLUSTER: &str = "com.amazonaws.ecs.cluster";
 const ECS_FAMILY: &str = "com.amazonaws.ecs.task-definition-family";
 const ECS_REVISION: &str = "com.amazonaws.ecs.task-definition-version";
-/// What Amazon's agent calls a container that holds a network.
+/// The container name that Amazon's agent gives to a pause container.
 const ECS_PAUSE: &str = "~internal~ecs~pause";
 
-/// The task definition's own labels, and over them ours.
+/// A container's labels. The agent's labels override those of the task definition.
 pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
     let tag = &spec.tag;
     let ports = tag.ports.iter().map(|port| format!("{}:{port}", port.host));
@@ -66,13 +66,13 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
         (ECS_FAMILY, tag.family.clone()),
         (ECS_REVISION, tag.revision.clone()),
     ];
-    let theirs = spec.labels.clone().into_iter();
-    theirs
+    let user_labels = spec.labels.clone().into_iter();
+    user_labels
         .chain(ours.map(|(name, value)| (name.to_owned(), value)))
         .collect()
 }
 
-/// The labels of what holds the network of a task.
+/// The labels of a task's holder.
 pub(super) fn of_network(tag: &Tag) -> HashMap<String, String> {
     let ours = [
         (INSTANCE, tag.instance_id.clone()),
@@ -87,7 +87,7 @@ pub(super) fn of_network(tag: &Tag) -> HashMap<String, String> {
     ours.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
-/// The tag written by `labels`; nothing if the container is not one of ours after all.
+/// Parses the tag that `labels` wrote. Returns `None` if a required label is missing or invalid.
 pub(super) fn tag(labels: &HashMap<String, String>) -> Option<Tag> {
     let text = |name: &str| labels.get(name).cloned();
     Some(Tag {
@@ -135,7 +135,7 @@ fn port(text: &str) -> Option<Port> {
     })
 }
 
-/// A task's definition or image can set any label. The agent sets [`TASK`] on every container of a task, and on no keeper.
+/// Whether a container is a volume keeper. A task could set the keeper label itself, but only task containers have [`TASK`].
 pub(super) fn is_keeper(labels: &HashMap<String, String>) -> bool {
     labels.contains_key(KEEPS_VOLUME) && !labels.contains_key(TASK)
 }

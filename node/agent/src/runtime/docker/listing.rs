@@ -1,4 +1,4 @@
-//! Turns the engine's list of containers into sightings, inspecting a container only when it has ended or its health has changed.
+//! Lists the agent's containers. A container is inspected individually only when it has exited or its health has changed.
 
 use std::collections::HashMap;
 
@@ -11,19 +11,19 @@ use super::api::{
 use super::{Docker, health, labels};
 use crate::clock;
 use crate::runtime::{
-    Exit, Health, HealthStatus, OUT_OF_MEMORY, RuntimeError, Seen, Sighting, output,
+    Exit, Health, HealthStatus, ListedContainer, ListedState, OUT_OF_MEMORY, RuntimeError, output,
 };
 
-/// What need not be looked at again.
-pub(super) enum Looked {
+/// The cached result of inspecting a container.
+pub(super) enum Inspected {
     /// An exit stays the same until the container is restarted.
     Ended(Exit),
-    /// A list tells how well a container is, but not what its check printed: that is looked at when the first changes.
+    /// A listing has the health status but not the check's output, so the output is fetched when the status changes.
     Checked(Health),
 }
 
 impl Docker {
-    /// Every container that an agent made, those that hold networks too.
+    /// Every container that an agent has created, including pause containers.
     pub(super) async fn summaries(&self) -> Result<Vec<ContainerSummary>, RuntimeError> {
         let filters = HashMap::from([("label", vec![labels::INSTANCE])]);
         let options = ListContainersOptionsBuilder::default()
@@ -34,35 +34,35 @@ impl Docker {
         summaries.map_err(failed("list containers"))
     }
 
-    pub(super) async fn sight(
+    pub(super) async fn describe(
         &self,
         summary: ContainerSummary,
-    ) -> Result<Option<Sighting>, RuntimeError> {
+    ) -> Result<Option<ListedContainer>, RuntimeError> {
         let listed = health::of_summary(&summary);
         let (Some(id), Some(tag)) = (summary.id, summary.labels.as_ref().and_then(labels::tag))
         else {
             return Ok(None);
         };
         let state = match summary.state {
-            Some(ContainerSummaryStateEnum::CREATED) => Some(Seen::Created),
+            Some(ContainerSummaryStateEnum::CREATED) => Some(ListedState::Created),
             Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD) => {
                 self.exit(&id).await?
             }
             Some(ContainerSummaryStateEnum::REMOVING) => None,
-            _ => Some(Seen::Running),
+            _ => Some(ListedState::Running),
         };
         let health = match (&state, listed) {
-            (Some(Seen::Running), Some(listed)) => Some(self.health(&id, listed).await?),
+            (Some(ListedState::Running), Some(listed)) => Some(self.health(&id, listed).await?),
             // The list does not show the health of a paused container.
             _ if summary.state == Some(ContainerSummaryStateEnum::PAUSED) => {
-                match self.looked.lock().await.get(&id) {
-                    Some(Looked::Checked(known)) => Some(known.clone()),
+                match self.inspected.lock().await.get(&id) {
+                    Some(Inspected::Checked(known)) => Some(known.clone()),
                     _ => None,
                 }
             }
             _ => None,
         };
-        Ok(state.map(|state| Sighting {
+        Ok(state.map(|state| ListedContainer {
             tag,
             runtime_id: id,
             state,
@@ -70,9 +70,9 @@ impl Docker {
         }))
     }
 
-    /// How well a container is that was listed as `listed`.
+    /// The container's health with its check output. The cache is used while its status equals `listed`.
     async fn health(&self, id: &str, listed: HealthStatus) -> Result<Health, RuntimeError> {
-        if let Some(Looked::Checked(known)) = self.looked.lock().await.get(id)
+        if let Some(Inspected::Checked(known)) = self.inspected.lock().await.get(id)
             && known.status == listed
         {
             return Ok(known.clone());
@@ -89,14 +89,14 @@ impl Docker {
             Err(error) if is_status(&error, 404) => Health::default(),
             Err(error) => return Err(failed("inspect a container")(error)),
         };
-        let looked = Looked::Checked(health.clone());
-        self.looked.lock().await.insert(id.to_owned(), looked);
+        let inspected = Inspected::Checked(health.clone());
+        self.inspected.lock().await.insert(id.to_owned(), inspected);
         Ok(health)
     }
 
-    async fn exit(&self, id: &str) -> Result<Option<Seen>, RuntimeError> {
-        if let Some(Looked::Ended(exit)) = self.looked.lock().await.get(id) {
-            return Ok(Some(Seen::Exited(exit.clone())));
+    async fn exit(&self, id: &str) -> Result<Option<ListedState>, RuntimeError> {
+        if let Some(Inspected::Ended(exit)) = self.inspected.lock().await.get(id) {
+            return Ok(Some(ListedState::Exited(exit.clone())));
         }
         let state = match self.engine.inspect_container(id, None).await {
             Ok(found) => found.state.unwrap_or_default(),
@@ -105,23 +105,23 @@ impl Docker {
         };
         // It was restarted after it was listed.
         if state.running == Some(true) {
-            return Ok(Some(Seen::Running));
+            return Ok(Some(ListedState::Running));
         }
         let mut exit = exit_of(&state);
         if output::is_wanted(&exit) {
             exit.last_output = self.last_output(id).await;
         }
-        let looked = Looked::Ended(exit.clone());
-        self.looked.lock().await.insert(id.to_owned(), looked);
-        Ok(Some(Seen::Exited(exit)))
+        let inspected = Inspected::Ended(exit.clone());
+        self.inspected.lock().await.insert(id.to_owned(), inspected);
+        Ok(Some(ListedState::Exited(exit)))
     }
 
-    /// What the engine cannot give says nothing: how a container ended is worth more.
+    /// The container's last output. Errors are ignored, because reporting the exit matters more.
     async fn last_output(&self, id: &str) -> String {
         let options = LogsOptionsBuilder::default()
             .stdout(true)
             .stderr(true)
-            .tail(&output::LINES_MOST.to_string())
+            .tail(&output::LINES_MAX.to_string())
             .build();
         let mut printed = Vec::new();
         let mut parts = Box::pin(self.engine.logs(id, Some(options)));

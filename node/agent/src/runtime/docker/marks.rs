@@ -1,4 +1,4 @@
-//! Stores the mark of a sticky volume's copy.
+//! Stores the *mark* of a sticky volume's copy: a small record of whether the copy was written to or superseded.
 //!
 //! The file is beside the volume's `_data` directory. No container sees it there, it survives a reinstallation of the agent, and Docker deletes it
 //! with the volume. If the agent cannot reach that directory, or the volume has another driver, the file is in the agent's data directory.
@@ -35,7 +35,7 @@ impl MarkFile {
         Self::beside(volume).unwrap_or_else(|| Self::in_data_dir(data_dir, &volume.name))
     }
 
-    /// A damaged file counts as absent, so the copy counts as written to.
+    /// Reads the mark. A damaged file counts as absent, which makes the copy count as written to.
     pub(super) fn read(&self) -> io::Result<Option<CopyMark>> {
         match fs::read(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -51,7 +51,7 @@ impl MarkFile {
         tokio::task::spawn_blocking(move || {
             let directory = self.0.parent().expect("the path ends with the file's name");
             fs::create_dir_all(directory)?;
-            // Several agents can share one engine.
+            // Lock the directory, because several agents can share one engine.
             let lock = File::open(directory)?;
             lock.lock()?;
             let before = self.read()?;

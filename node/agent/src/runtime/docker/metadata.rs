@@ -21,7 +21,7 @@ pub(super) async fn bridge(engine: &Engine) -> Option<Ipv4Net> {
         .config?;
     ranges.iter().find_map(|range| {
         let subnet: Ipv4Net = range.subnet.as_ref()?.parse().ok()?;
-        // After its very first start the engine shows only the subnet, of which it has the first address.
+        // After its very first start, the engine reports no gateway. The gateway is then the subnet's first address.
         let gateway = range
             .gateway
             .as_ref()
@@ -65,7 +65,7 @@ impl Docker {
         routes
     }
 
-    /// The namespace of the task's holder, if that runs without a network.
+    /// The route into the namespace of the task's pause container, if that container runs without a network.
     async fn namespace_route(&self, task: TaskId) -> Option<MetadataRoute> {
         let holder = self
             .engine
@@ -122,7 +122,7 @@ impl Docker {
         })
     }
 
-    /// Takes about a second, because the engine samples twice so that `precpu_stats` is filled.
+    /// Fetches a container's statistics. Takes about a second, because the engine samples twice to fill `precpu_stats`.
     pub(super) async fn sample_stats(&self, key: &Key) -> Option<serde_json::Value> {
         let options = StatsOptionsBuilder::default().stream(false).build();
         let stats = Box::pin(self.engine.stats(&container_name(key), Some(options)))

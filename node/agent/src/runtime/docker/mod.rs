@@ -1,5 +1,6 @@
-//! Containers by a Docker engine. The labels of a container are all that is remembered of it; its name, made of task and
-//! container, is what keeps a second one from being made.
+//! The Docker runtime. A container's state is kept only in its labels. Its name is derived from the task id and the container
+//! name, so it cannot be created twice. A *holder* is the pause container that owns a task's shared namespaces (see `network`). A
+//! *keeper* is an idle container that protects a volume from pruning (see `volume_guard`).
 
 pub(super) mod access;
 mod api;
@@ -46,8 +47,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use reference::with_digest;
 
 use super::{
-    ContainerDetails, ContainerSpec, Key, MetadataRoute, NetworkMode, Pulled, Release, Runtime,
-    RuntimeError, Sighting, StartError, Started, StopSignal, TaskId,
+    ContainerDetails, ContainerSpec, Key, ListedContainer, MetadataRoute, NetworkMode, Pulled,
+    Release, Runtime, RuntimeError, StartError, Started, StopSignal, TaskId,
 };
 use crate::config::Config;
 use crate::firelens;
@@ -60,23 +61,23 @@ use api::{
 };
 use create::Prepared;
 use image_cleanup::PulledImages;
-use listing::Looked;
+use listing::Inspected;
 use modes::Mode;
 use task_files::TaskFiles;
 
-/// An engine that needs longer than this for its version is no engine to start tasks on.
+/// The timeout for the engine's version request. A slower engine is unfit to start tasks.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
-/// What is worth a look: what the agent did not do itself. Each run of a health check makes several events of its own, which are not.
+/// The events that trigger a listing: changes that the agent did not cause. The events of each health check run are left out.
 const EVENTS: [&str; 3] = ["die", "destroy", "health_status"];
-/// Containers that are made and started at the same time. The engine starts no more of them in a second when it is asked for all at once, but the first
-/// then runs about when the last does.
+/// The limit on concurrent container starts. More concurrency does not raise the engine's throughput, and makes the first
+/// container start about as late as the last.
 const STARTS_AT_ONCE: u32 = 4;
 /// Time for a volume driver or a network file system to provide a container's volumes.
 const PREPARE_WAIT: Duration = Duration::from_secs(180);
 
-/// Pause before events are asked for again after the engine went away.
+/// The pause before resubscribing to events after the engine has disconnected.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
-/// What every engine applies.
+/// The capabilities that every Docker engine supports.
 const CAPABILITIES: [&str; 10] = [
     copy_mark::CAPABILITY,
     quorate_resources::extensions::CAPABILITY,
@@ -90,7 +91,7 @@ const CAPABILITIES: [&str; 10] = [
     "quorate.capability.volumes",
 ];
 
-/// A Docker engine that has answered.
+/// A connection to a Docker engine.
 pub(crate) struct Docker {
     engine: Engine,
     info: Box<SystemInfo>,
@@ -110,12 +111,12 @@ pub(crate) struct Docker {
     seeding: [Mutex<()>; 2],
     /// Held while the holder of a task's namespaces is created.
     networks: Semaphore,
-    /// By id, what looking at containers one by one has told.
-    looked: Mutex<BTreeMap<String, Looked>>,
+    /// Cached inspection results, by container id.
+    inspected: Mutex<BTreeMap<String, Inspected>>,
 }
 
 impl Docker {
-    /// Connects to `docker-host`, or to where `DOCKER_HOST` or else custom says. The engine answers in its newest version of the API.
+    /// Connects to `docker-host`, else to `DOCKER_HOST`, else to the default socket. Negotiates the API version.
     pub(crate) async fn connect(config: &Config) -> Result<Self, RuntimeError> {
         let engine = match &config.docker_host {
             Some(host) => Engine::connect_with_host(host),
@@ -150,7 +151,7 @@ impl Docker {
             pulled_images: PulledImages::load(config.data_dir.join("images.json")),
             starts: Semaphore::new(STARTS_AT_ONCE as usize),
             networks: Semaphore::new(1),
-            looked: Mutex::default(),
+            inspected: Mutex::default(),
             seeding: Default::default(),
         })
     }
@@ -211,7 +212,7 @@ impl Docker {
         Ok(prepared)
     }
 
-    /// The task's cgroup, if it needs one and can have one. Idempotent.
+    /// Creates the task's cgroup, if it has limits and cgroups are available. Idempotent.
     async fn create_cgroup(&self, spec: &ContainerSpec) -> std::io::Result<Option<String>> {
         let (task, setup) = (spec.tag.key.task, &spec.task);
         let Some(driver) = self
@@ -225,7 +226,7 @@ impl Docker {
         Ok(Some(driver.parent(task)))
     }
 
-    /// Makes the container, or finds it: true if it has been started before.
+    /// Creates the container unless it exists. Returns its id, and whether it has been started before.
     async fn create(
         &self,
         spec: &ContainerSpec,
@@ -235,11 +236,12 @@ impl Docker {
         let name = container_name(&spec.tag.key);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
         let made = Box::pin(self.engine.create_container(Some(options), body)).await;
-        self.made_or_found(made, &name, &spec.tag.instance_id).await
+        self.created_or_existing(made, &name, &spec.tag.instance_id)
+            .await
     }
 
-    /// The container that was made, or the one of this instance that has its name.
-    async fn made_or_found(
+    /// Handles the result of a create request. After a name conflict, returns the existing container if it belongs to this instance.
+    async fn created_or_existing(
         &self,
         made: Result<ContainerCreateResponse, EngineError>,
         name: &str,
@@ -272,7 +274,7 @@ impl Docker {
         Ok((found.id.unwrap_or_else(|| name.to_owned()), !is_fresh))
     }
 
-    async fn watch_events(&self, poke: Arc<Notify>) -> Infallible {
+    async fn watch_events(&self, wakeup: Arc<Notify>) -> Infallible {
         loop {
             let filters = HashMap::from([
                 ("type", vec!["container"]),
@@ -283,7 +285,7 @@ impl Docker {
                 EventsOptionsBuilder::default().filters(&filters).build(),
             )));
             while let Some(Ok(event)) = events.next().await {
-                poke.notify_one();
+                wakeup.notify_one();
                 // The engine does not restart a keeper that was stopped by hand, and a prune may follow at once.
                 if let Some(id) = event
                     .actor
@@ -294,7 +296,7 @@ impl Docker {
                 }
             }
             sleep(EVENTS_AGAIN).await;
-            poke.notify_one();
+            wakeup.notify_one();
         }
     }
 }
@@ -307,23 +309,22 @@ impl Runtime for Docker {
         )
     }
 
-    async fn list(&self, instances: &[String]) -> Result<Vec<Sighting>, RuntimeError> {
+    async fn list(&self, instances: &[String]) -> Result<Vec<ListedContainer>, RuntimeError> {
         let summaries = self.summaries().await?;
         if !network::unused(&summaries, instances).is_empty() {
-            // Before their tasks are seen to have ended: then others are given the ports.
+            // Remove holders before their tasks are reported as ended, because other tasks then get their ports.
             self.remove_unused_holders(instances).await?;
         }
-        let mut sightings = Vec::new();
+        let mut entries = Vec::new();
         for summary in summaries {
-            let sighting = self.sight(summary).await?;
-            sightings
-                .extend(sighting.filter(|sighting| instances.contains(&sighting.tag.instance_id)));
+            let entry = self.describe(summary).await?;
+            entries.extend(entry.filter(|entry| instances.contains(&entry.tag.instance_id)));
         }
-        self.looked
+        self.inspected
             .lock()
             .await
-            .retain(|id, _| sightings.iter().any(|sighting| sighting.runtime_id == *id));
-        Ok(sightings)
+            .retain(|id, _| entries.iter().any(|entry| entry.runtime_id == *id));
+        Ok(entries)
     }
 
     async fn start(
@@ -331,26 +332,26 @@ impl Runtime for Docker {
         spec: &ContainerSpec,
         cancel: &CancellationToken,
     ) -> Result<Started, StartError> {
-        // Before its turn, because a network file system may hang and must not hold up other tasks.
+        // Prepare before taking a start permit, because a hung network file system must not block other tasks.
         let prepared = cancel
             .run_until_cancelled(Box::pin(timeout(PREPARE_WAIT, self.prepare(spec))))
             .await;
         let prepared = prepared.ok_or(StartError::Cancelled)?.map_err(|_| {
             StartError::CannotInitialize(format!(
-                "its volumes were not ready after {PREPARE_WAIT:?}"
+                "the container's volumes were not ready after {PREPARE_WAIT:?}"
             ))
         })??;
         let turn = cancel.run_until_cancelled(self.starts.acquire()).await;
         let _turn = turn
             .ok_or(StartError::Cancelled)?
-            .expect("nobody closes the starts");
+            .expect("the semaphore is never closed");
         self.share(spec).await?;
         Box::pin(self.require_sole_writer(spec)).await?;
         let (runtime_id, has_been_started) = self.create(spec, prepared).await?;
         if !has_been_started
             && let Err(error) = self.engine.start_container(&runtime_id, None).await
         {
-            // It never ran, so it holds nothing that anyone could want; what cannot be removed now is found and removed later.
+            // The container never ran, so it has nothing worth keeping. If this removal fails, a later cleanup removes it.
             let _ = self.remove(&runtime_id).await;
             return Err(StartError::CannotStart(text(&error)));
         }
@@ -384,9 +385,9 @@ impl Runtime for Docker {
         absent_is_fine(removed).map_err(failed("remove a container"))
     }
 
-    async fn watch(&self, poke: Arc<Notify>) -> Infallible {
+    async fn watch(&self, wakeup: Arc<Notify>) -> Infallible {
         tokio::select! {
-            never = self.watch_events(poke) => never,
+            never = self.watch_events(wakeup) => never,
             never = Box::pin(self.clean_images()) => never,
             never = Box::pin(self.maintain_network()) => never,
         }
@@ -500,7 +501,7 @@ impl Runtime for Docker {
 
     async fn restart(&self, spec: &ContainerSpec) -> Result<Option<Started>, StartError> {
         let cannot = |error| StartError::CannotStart(text(&error));
-        // After a reboot it is gone, and the engine would create it without limits.
+        // A reboot removes the task's cgroup, and the engine would recreate it without limits.
         let cgroup = self.create_cgroup(spec).await;
         cgroup.map_err(|error| StartError::CannotStart(error.to_string()))?;
         let runtime_id = match self
@@ -520,7 +521,7 @@ impl Runtime for Docker {
             .start_container(&runtime_id, None)
             .await
             .map_err(cannot)?;
-        self.looked.lock().await.remove(&runtime_id);
+        self.inspected.lock().await.remove(&runtime_id);
         Ok(Some(Started {
             runtime_id,
             ..Started::default()

@@ -8,7 +8,7 @@ pub(super) enum Mode {
     SeLinux,
     Rootless,
     UsernsRemap,
-    /// Podman answers in Docker's place.
+    /// The engine is Podman, through its Docker-compatible API.
     Podman,
 }
 
@@ -25,7 +25,7 @@ impl Mode {
         modes.collect()
     }
 
-    /// What tasks lack in it, and what to do about that.
+    /// The limitation that this mode puts on tasks, and the advice for it.
     fn limit(self) -> (&'static str, &'static str) {
         match self {
             Self::SeLinux => (

@@ -1,9 +1,12 @@
 //! The namespaces that the containers of a task share: the network of an `awsvpc` or `none` task, and those of `pidMode` and `ipcMode` `task`.
-//! A container that does nothing holds them, as with Amazon's agent, and has the task's ports. Its name keeps a second one from being made.
+//! As with Amazon's agent, an idle pause container (the *holder*) owns them and publishes the task's ports. Its fixed name
+//! prevents duplicates.
 //!
-//! A holder is removed by the first listing that shows no container of its task running. One that must outlast such a moment, because containers
-//! start in order or restart, is labelled as kept and is removed when the task is released. The holder of a service's task is only stopped until then: the task may be
-//! restarted without a leader, and its containers refer to the holder by its id.
+//! A holder is normally removed by the first listing in which no container of its task runs. There are two exceptions, which are
+//! removed when the task is released:
+//! - If the task's containers start in order or restart, the holder is labelled as kept and keeps running.
+//! - The holder of a service's task is only stopped. The task may be restarted without a leader, and its containers refer to the
+//!   holder by id.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::Ipv4Addr;
@@ -23,8 +26,8 @@ use crate::runtime::options::HostEntry;
 use crate::runtime::{ContainerSpec, NetworkMode, Port, RuntimeError, StartError, TaskId};
 
 impl Docker {
-    /// Starts the holder of the container's task, if it needs one. Unless the holder is kept, the caller must have one of the starts until its
-    /// container exists.
+    /// Starts the task's holder, if the task needs one. Unless the holder is labelled as kept, the caller must hold a `starts`
+    /// permit until its container exists.
     pub(super) async fn share(&self, spec: &ContainerSpec) -> Result<(), StartError> {
         let (options, shares_none) = (&spec.task.options, self.shares_none_network(spec));
         let shares_others = options.pid_mode == "task" || options.ipc_mode == "task";
@@ -40,7 +43,7 @@ impl Docker {
                 .insert(labels::KEPT.to_owned(), "true".to_owned());
         }
         let id = Box::pin(self.create_holder(spec, body)).await?;
-        // The engine is content if it runs.
+        // Starting a running container is not an error.
         let started = self.engine.start_container(&id, None).await;
         started.map_err(|error| StartError::CannotStart(text(&error)))?;
         match spec.task.address {
@@ -49,25 +52,27 @@ impl Docker {
         }
     }
 
-    /// One after the other: the containers of a task are started together, and the engine cannot show what it is still making under a name. Nor is
-    /// the image made twice.
+    /// Creates the holder unless it exists. Calls are serialized, because a task's containers start concurrently and the engine
+    /// cannot inspect a container that it is still creating. This also keeps the image from being imported twice.
     async fn create_holder(
         &self,
         spec: &ContainerSpec,
         body: ContainerCreateBody,
     ) -> Result<String, StartError> {
         let turn = self.networks.acquire().await;
-        let _turn = turn.expect("nobody closes the networks");
+        let _turn = turn.expect("the semaphore is never closed");
         let provided = self.provide_pause_image().await;
         provided.map_err(|error| StartError::CannotCreate(error.to_string()))?;
         let name = name(&spec.tag.key.task);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
         let made = self.engine.create_container(Some(options), body).await;
-        let found = self.made_or_found(made, &name, &spec.tag.instance_id).await;
+        let found = self
+            .created_or_existing(made, &name, &spec.tag.instance_id)
+            .await;
         found.map(|(id, _)| id)
     }
 
-    /// The caller holds `networks`.
+    /// Imports the pause image if it is missing. The caller must hold the `networks` permit.
     pub(super) async fn provide_pause_image(&self) -> Result<(), RuntimeError> {
         let image = self.engine.inspect_image(pause::IMAGE).await;
         if image.is_err_and(|error| is_status(&error, 404)) {
@@ -77,13 +82,13 @@ impl Docker {
         Ok(())
     }
 
-    /// Removes the holders of these instances that nobody uses. Starts have to wait: one may have made a holder just now that it is about to use.
+    /// Removes the unused holders of these instances. Blocks all starts meanwhile, because a start may be about to use a new holder.
     pub(super) async fn remove_unused_holders(
         &self,
         instances: &[String],
     ) -> Result<(), RuntimeError> {
         let turns = self.starts.acquire_many(STARTS_AT_ONCE).await;
-        let _turns = turns.expect("nobody closes the starts");
+        let _turns = turns.expect("the semaphore is never closed");
         let listing = &self.summaries().await?;
         let removals = unused(listing, instances).into_iter().map(|id| async move {
             let result = if listing
@@ -92,13 +97,13 @@ impl Docker {
             {
                 let at_once = StopContainerOptionsBuilder::default().t(0).build();
                 absent_is_fine(self.engine.stop_container(&id, Some(at_once)).await)
-                    .map_err(failed("stop the holder of a task's namespaces"))
+                    .map_err(failed("stop a task's pause container"))
             } else {
                 self.remove_holder(&id).await
             };
-            // The next listing shows it again.
+            // The next listing retries.
             if let Err(error) = result {
-                warn!(%id, %error, "network not removed");
+                warn!(%id, %error, "cannot remove an unused pause container; will retry");
             }
         });
         join_all(removals).await;
@@ -108,16 +113,16 @@ impl Docker {
     pub(super) async fn remove_holder(&self, id: &str) -> Result<(), RuntimeError> {
         let options = RemoveContainerOptionsBuilder::default().force(true).build();
         let removed = self.engine.remove_container(id, Some(options)).await;
-        absent_is_fine(removed).map_err(failed("remove the holder of a task's namespaces"))
+        absent_is_fine(removed).map_err(failed("remove a pause container"))
     }
 }
 
-/// The name of what holds the task's network. No container of a task has a dot in its name.
+/// The holder's container name. It cannot collide, because the names of task containers have no dot.
 pub(super) fn name(task: &TaskId) -> String {
     format!("quorate-{task}.network")
 }
 
-/// Ids of what holds networks of these instances in which no container of a task runs, or is about to.
+/// The ids of these instances' holders whose task has no running or created container.
 pub(super) fn unused(listing: &[ContainerSummary], instances: &[String]) -> Vec<String> {
     let (members, holders): (Vec<_>, Vec<_>) = listing
         .iter()
@@ -136,7 +141,7 @@ pub(super) fn unused(listing: &[ContainerSummary], instances: &[String]) -> Vec<
     unused.filter_map(|one| one.id.clone()).collect()
 }
 
-/// Whether the holder's task is of a service, and still has a container.
+/// Whether the holder's task belongs to a service and still has a container.
 fn may_restart(holder: &ContainerSummary, listing: &[ContainerSummary]) -> bool {
     let mut members = listing
         .iter()
@@ -159,7 +164,7 @@ fn has_ended(one: &ContainerSummary) -> bool {
     )
 }
 
-/// The engine's default driver may need a collector to be up.
+/// Disables logging, because the engine's default log driver may need a running collector.
 pub(super) fn no_logs() -> HostConfigLogConfig {
     HostConfigLogConfig {
         typ: Some("none".to_owned()),
@@ -167,7 +172,7 @@ pub(super) fn no_logs() -> HostConfigLogConfig {
     }
 }
 
-/// What publishes these ports.
+/// Docker's port bindings for `ports`.
 pub(super) fn bindings(ports: &[Port]) -> HashMap<String, Option<Vec<PortBinding>>> {
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
     for port in ports {

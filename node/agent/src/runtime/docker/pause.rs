@@ -1,21 +1,21 @@
-//! The image of a container that does nothing but be there. No registry has it: it is made here, of one program of a few instructions.
+//! Builds the pause image, whose only program sleeps forever. The program is a few machine instructions, so no registry is needed.
 
 use bytes::Bytes;
 
-/// The image's name. Engines keep what they have, so another program needs another tag.
+/// The image's name. Engines cache the image, so change the tag whenever the program changes.
 pub(super) const IMAGE: &str = "quorate-pause:1";
 
-/// The only file in it.
+/// The only file in the image.
 const PROGRAM: &str = "pause";
 
-/// Calls pause() again and again, which waits for a signal.
+/// x86-64 code that calls `pause()` in a loop.
 const X86_64: &[&[u8]] = &[
     &[0xb8, 34, 0, 0, 0], // mov eax, 34
     &[0x0f, 0x05],        // syscall
     &[0xeb, 0xf7],        // jmp to the first
 ];
 
-/// The same with ppoll() of nothing, for as long as it takes: there is no pause() here.
+/// ARM64 code that calls `ppoll()` without descriptors or a timeout, because this architecture has no `pause()` system call.
 const AARCH64: &[&[u8]] = &[
     &[0x00, 0x00, 0x80, 0xd2], // mov x0, 0
     &[0x01, 0x00, 0x80, 0xd2], // mov x1, 0
@@ -26,7 +26,7 @@ const AARCH64: &[&[u8]] = &[
     &[0xfa, 0xff, 0xff, 0x17], // b to the first
 ];
 
-/// What a Dockerfile would say of the image.
+/// The Dockerfile instructions to apply when importing the image.
 pub(super) fn changes() -> [String; 1] {
     [format!("ENTRYPOINT [\"/{PROGRAM}\"]")]
 }
@@ -45,7 +45,7 @@ pub(super) fn tar() -> Bytes {
         .into()
 }
 
-/// A static program for the processor that this one is for: ELF's header, one segment's, and the code.
+/// Builds a static executable for this build's architecture: the ELF header, one program header, and the code.
 fn program() -> Vec<u8> {
     const HEADERS: u64 = 64 + 56;
     const ADDRESS: u64 = 0x40_0000;
@@ -56,29 +56,29 @@ fn program() -> Vec<u8> {
     };
     let code = code.concat();
     let size = HEADERS + code.len() as u64;
-    // Each with its width in bytes.
+    // Each field is a value and its width in bytes.
     let fields = [
-        (2, 2),                 // a program that lies where it says
-        (machine, 2),           // for this processor
-        (1, 4),                 // version
-        (ADDRESS + HEADERS, 8), // its first instruction
-        (64, 8),                // the segment's header is behind this one
-        (0, 8),                 // there are no sections
-        (0, 4),                 // nor flags
-        (64, 2),                // size of this header
-        (56, 2),                // and of the segment's,
-        (1, 2),                 // of which there is one
-        (0, 6),                 // all about sections
-        (1, 4),                 // the segment is loaded,
-        (5, 4),                 // read and executed;
-        (0, 8),                 // it is the file from its beginning
-        (ADDRESS, 8),           // in virtual memory
-        (ADDRESS, 8),           // and in physical, which nobody reads
-        (size, 8),              // as long in the file
-        (size, 8),              // as in memory
-        (0x1_0000, 8),          // aligned for the largest pages there are
+        (2, 2),                 // e_type: ET_EXEC
+        (machine, 2),           // e_machine
+        (1, 4),                 // e_version
+        (ADDRESS + HEADERS, 8), // e_entry
+        (64, 8),                // e_phoff: the program header follows the ELF header
+        (0, 8),                 // e_shoff: no sections
+        (0, 4),                 // e_flags
+        (64, 2),                // e_ehsize
+        (56, 2),                // e_phentsize
+        (1, 2),                 // e_phnum
+        (0, 6),                 // e_shentsize, e_shnum, e_shstrndx
+        (1, 4),                 // p_type: PT_LOAD
+        (5, 4),                 // p_flags: read and execute
+        (0, 8),                 // p_offset: the start of the file
+        (ADDRESS, 8),           // p_vaddr
+        (ADDRESS, 8),           // p_paddr: unused
+        (size, 8),              // p_filesz
+        (size, 8),              // p_memsz
+        (0x1_0000, 8),          // p_align: the largest page size
     ];
-    // 64 bits, the lowest byte first, version 1.
+    // e_ident: 64-bit, little-endian, version 1.
     let mut file = b"\x7fELF\x02\x01\x01".to_vec();
     file.resize(16, 0);
     for (value, width) in fields {
@@ -110,7 +110,7 @@ mod tests {
             .spawn()
             .unwrap();
         let stat = format!("/proc/{}/stat", program.id());
-        // Behind its name: R or D while it is on its way, S when it waits, Z when it has ended.
+        // The state follows the name: R or D while starting, S while sleeping, and Z after the exit.
         let state = || {
             let stat = fs::read_to_string(&stat).unwrap();
             let (_, behind) = stat.rsplit_once(") ").unwrap();

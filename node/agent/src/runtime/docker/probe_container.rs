@@ -1,4 +1,4 @@
-//! The containers of probes. They do nothing, have no label of an instance, and exist for a few seconds.
+//! Short-lived idle containers whose network namespaces the network probes use. They have no instance label.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,12 +15,12 @@ use crate::clock;
 use crate::network::namespace;
 
 const LABEL: &str = "org.quorate.probe";
-/// An older one was left by a process that was killed.
+/// A probe container older than this was left by a killed process, and is removed.
 const LEFT_OVER_AFTER_S: i64 = 120;
 const START_LIMIT: Duration = Duration::from_secs(20);
 
 impl Docker {
-    /// Why no probe can run here.
+    /// The reason why probes cannot run on this machine, if any.
     pub(crate) fn probe_obstacle(&self) -> Option<&'static str> {
         let has_bridge = self
             .bridge
@@ -41,7 +41,7 @@ impl Docker {
         work: impl AsyncFnOnce(File) -> io::Result<T>,
     ) -> io::Result<T> {
         let cannot =
-            |why: String| io::Error::other(format!("a probe container does not start: {why}"));
+            |why: String| io::Error::other(format!("cannot start a probe container: {why}"));
         let late = || format!("no answer from Docker in {START_LIMIT:?}");
         let id = timeout(START_LIMIT, Box::pin(self.create_probe(network_mode))).await;
         let id = id.unwrap_or_else(|_| Err(late())).map_err(cannot)?;
@@ -50,7 +50,7 @@ impl Docker {
             Ok(Err(why)) => Err(cannot(why)),
             Err(_) => Err(cannot(late())),
         };
-        // What cannot be removed now is removed by a later probe.
+        // If this removal fails, a later probe removes the container.
         let _ = timeout(START_LIMIT, self.remove_holder(&id)).await;
         done
     }
@@ -87,8 +87,9 @@ impl Docker {
             .inspect_container(id, None)
             .await
             .map_err(|error| text(&error))?;
-        let pid = task_network::pid(&found).ok_or("it ended at once")?;
-        namespace::of_process(pid).map_err(|error| format!("open its network namespace: {error}"))
+        let pid = task_network::pid(&found).ok_or("the container exited immediately")?;
+        namespace::of_process(pid)
+            .map_err(|error| format!("cannot open its network namespace: {error}"))
     }
 
     async fn remove_left_over_probes(&self) {

@@ -1,9 +1,9 @@
 //! The parts of an image reference, split where Docker splits them.
 
-/// What a reference without a registry means.
+/// The default registry.
 pub(super) const DOCKER_HUB: &str = "docker.io";
 
-/// The name, and the digest or else the tag. Without a tag the engine would pull every tag there is.
+/// Splits a reference into its name and its digest or tag. The tag defaults to `latest`, or the engine would pull all tags.
 pub(super) fn split(image: &str) -> (&str, &str) {
     let (named, digest) = image
         .split_once('@')
@@ -13,7 +13,7 @@ pub(super) fn split(image: &str) -> (&str, &str) {
     (name, digest.unwrap_or(tag))
 }
 
-/// The same repository at a digest.
+/// Replaces the tag or digest of `image` with `digest`.
 pub(crate) fn with_digest(image: &str, digest: &str) -> String {
     format!("{}@{digest}", split(image).0)
 }

@@ -1,6 +1,8 @@
-//! Gives a new volume its first content. The engine unpacks it, in a container that never runs, so nothing in an archive reaches the host.
+//! Seeds a new volume with its initial content. The engine unpacks the archive into a container that never runs, so it cannot
+//! reach the host.
 //!
-//! A marker file exists from before the volume until its content is on disk. Only then is a volume that exists filled again.
+//! A marker file is written before the volume is created, and removed once the content is on disk. An existing volume is seeded
+//! again only if its marker still exists.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +31,7 @@ impl Docker {
         self.marker(docker_name).exists()
     }
 
-    /// Its Docker name, and whether it exists.
+    /// The volume's Docker name, and whether the volume exists.
     async fn locate(
         &self,
         spec: &ContainerSpec,
@@ -69,7 +71,7 @@ impl Docker {
         volume: &Volume,
         archive: Archive,
     ) -> Result<(), String> {
-        // It has had data, so whatever it holds now stays.
+        // A volume that has held data is never seeded.
         if spec.task.existing_volumes.contains(&volume.name) {
             return Ok(());
         }
@@ -135,7 +137,7 @@ impl Docker {
             .map_err(|error| error.to_string())
     }
 
-    /// Before a volume is removed: removes what an interrupted attempt has left.
+    /// Removes the leftovers of an interrupted seeding. Call this before removing the volume.
     pub(super) async fn abandon_seed(&self, docker_name: &str) {
         if std::fs::remove_file(self.marker(docker_name)).is_ok() {
             let _ = self.remove_holder(&container_of(docker_name)).await;

@@ -1,4 +1,5 @@
-//! The copies of sticky volumes. Labels say of which volume and generation a Docker volume is; one without them is generation 1 of its own name.
+//! Finds, creates, measures and deletes the copies of sticky volumes. A *copy* is a Docker volume that holds one generation of a
+//! sticky volume's data. Labels record the name and the generation. An unlabelled Docker volume is generation 1 of its own name.
 
 use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -33,12 +34,12 @@ fn identity(volume: &EngineVolume) -> (&str, u64) {
     )
 }
 
-/// The Docker names that a copy can have: the volume's own, unless another generation has that. ECS allows no dot in a volume's name.
+/// The possible Docker names of a copy: the plain name, or `NAME.genN` if that is taken. ECS allows no dot in a volume name.
 fn docker_names(name: &str, generation: u64) -> [String; 2] {
     [name.to_owned(), format!("{name}.gen{generation}")]
 }
 
-/// The copy with this generation, or else the first name that is free for it.
+/// Finds the copy with this generation. If it does not exist, the inner error holds the first free Docker name for it.
 pub(super) async fn find_copy(
     engine: &Engine,
     name: &str,
@@ -83,8 +84,9 @@ impl Docker {
                  `quorate volume use` can choose"
             ));
         }
-        let free = free.ok_or("other volumes have the names that it can have")?;
-        // A volume of that name may have been deleted by hand.
+        let free =
+            free.ok_or("other Docker volumes already use both possible names for this copy")?;
+        // Remove a stale mark, in case a volume of that name was deleted by hand.
         MarkFile::in_data_dir(&self.config.data_dir, &free)
             .remove()
             .map_err(|error| error.to_string())?;
@@ -162,7 +164,7 @@ impl Docker {
         walk.await.ok()?
     }
 
-    /// Docker keeps a volume as long as a container refers to it, so the stopped containers of tasks go first.
+    /// Deletes a copy. Stopped task containers are removed first, because Docker keeps a volume while any container refers to it.
     pub(super) async fn delete_copy(
         &self,
         name: &str,

@@ -20,7 +20,7 @@ const PARENT: &str = "quorate-tasks";
 pub(super) enum Driver {
     CgroupfsV1,
     CgroupfsV2,
-    /// A task is a slice, on either version.
+    /// Each task is a systemd slice, with cgroup v1 or v2.
     Systemd,
 }
 
@@ -83,7 +83,7 @@ impl Driver {
         Ok(())
     }
 
-    /// What is written where, in order, below the root of the cgroup file system.
+    /// The files to write and their values, in order. Paths are relative to the cgroup root.
     fn files(self, task: TaskId, setup: &TaskSetup) -> Vec<(String, String)> {
         let (memory, quota) = (
             setup.memory_mib.saturating_mul(MIB).to_string(),
@@ -146,7 +146,7 @@ impl Driver {
         wanted.map(|(_, file, value)| (file, value)).collect()
     }
 
-    /// Fails while a container's cgroup is still below it.
+    /// Removes the task's cgroup. Fails while it still contains a container's cgroup.
     pub(super) async fn remove(self, task: TaskId) -> io::Result<()> {
         if self == Self::Systemd {
             let slice = self.parent(task);
@@ -155,7 +155,7 @@ impl Driver {
                 &Path::new("/run/systemd/system.control").join(slice + ".d"),
             );
         }
-        // On version 1 the engine has created it in every hierarchy.
+        // With cgroup v1, the engine has created the cgroup in every hierarchy.
         let hierarchies = fs::read_dir(ROOT)?
             .flatten()
             .map(|entry| entry.path())
@@ -172,7 +172,7 @@ impl Driver {
     }
 }
 
-/// systemd translates these for cgroup v1.
+/// The slice's limits as systemd properties, which systemd also translates for cgroup v1.
 fn slice_properties(setup: &TaskSetup) -> Vec<String> {
     let hundredths_of_percent = (setup.cpu_units * 10_000 / 1024).max(100);
     let properties = [

@@ -1,6 +1,6 @@
 //! The files of a task on the host: its directory in the agent's data directory, and its secret files, by default on tmpfs.
 //!
-//! The directory is created before anything else that has to be removed with the task, so it is how a later agent finds what is left.
+//! The task's directory is created before any of its other resources, so a restarted agent can find leftovers by listing the directories.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, Write as _};
@@ -15,7 +15,7 @@ use crate::runtime::{ContainerSpec, Key, TaskId};
 const SHARED_MEMORY: &str = "/dev/shm";
 /// `f_type` of tmpfs (`linux/magic.h`).
 const TMPFS_MAGIC: i128 = 0x0102_1994;
-/// Any container may use such a file, and only those that mount it see it.
+/// The SELinux label that lets any container use a file. Only containers that mount the file can see it.
 const CONTAINER_LABEL: &[u8] = b"system_u:object_r:container_file_t:s0";
 
 pub(super) struct TaskFiles {
@@ -79,7 +79,7 @@ impl TaskFiles {
             .collect()
     }
 
-    /// The directory in which the task's log router creates its socket, as whichever user it runs.
+    /// Creates the directory for the log router's socket. It is world-writable, because the router may run as any user.
     pub(super) fn socket_directory(&self, task: TaskId) -> io::Result<PathBuf> {
         let directory = self.create_directory(task)?.join("socket");
         fs::create_dir_all(&directory)?;
@@ -88,7 +88,8 @@ impl TaskFiles {
         Ok(directory)
     }
 
-    /// Writes the container's files and returns their mounts. Any user of the container can read them, and on the host only the agent's.
+    /// Writes the container's secret files and returns their mounts. By default any user in the container can read them. On the
+    /// host, only the agent's user can.
     pub(super) fn write_secrets(&self, spec: &ContainerSpec) -> io::Result<Vec<Mount>> {
         if spec.resolved.files.is_empty() {
             return Ok(Vec::new());
@@ -99,14 +100,14 @@ impl TaskFiles {
             .recursive(true)
             .mode(0o700)
             .create(&self.secrets)?;
-        // Anybody can create a name in /dev/shm.
+        // Verify the directory, because any user can create a name in /dev/shm.
         let found = fs::symlink_metadata(&self.secrets)?;
         if !found.is_dir()
             || found.uid() != rustix::process::geteuid().as_raw()
             || found.mode() & 0o077 != 0
         {
             return Err(io::Error::other(format!(
-                "{} is not a directory of the agent's user alone",
+                "cannot store secret files: {} must be a directory that only the agent's user can access",
                 self.secrets.display()
             )));
         }

@@ -1,4 +1,5 @@
-//! Connects the holder of an `awsvpc` task to the task network. Its labels have the address, so a later agent can connect it again.
+//! Connects an `awsvpc` task's holder (its pause container) to the task network. A label stores the address, so a restarted agent
+//! can reconnect it.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -64,7 +65,7 @@ impl Docker {
             .attach(task, address, pid, is_isolated(holder))
             .await
             .map_err(|error| cannot(&error))?;
-        // Few programs need it, so a task runs without.
+        // Few programs need DNS at 127.0.0.11, so a failure here does not fail the task.
         if is_isolated(holder)
             && holder
                 .config
@@ -74,7 +75,7 @@ impl Docker {
             && let Some(server) = network.resolver().await
             && let Err(error) = crate::network::docker_dns::redirect(pid, server).await
         {
-            warn!(%task, %error, "127.0.0.11 does not answer DNS queries");
+            warn!(%task, %error, "cannot set up DNS at 127.0.0.11 in the task");
         }
         Ok(())
     }
@@ -97,7 +98,7 @@ impl Docker {
                         && pid(&holder).is_some()
                         && let Err(error) = self.attach_holder(task, &holder).await
                     {
-                        warn!(%task, %error, "network interface not restored");
+                        warn!(%task, %error, "cannot restore the task's network interface");
                     }
                 }
             }
@@ -125,7 +126,7 @@ pub(super) fn pid(holder: &ContainerInspectResponse) -> Option<i64> {
     holder.state.as_ref()?.pid.filter(|pid| *pid > 0)
 }
 
-/// Docker gives it no interface.
+/// Whether the holder has Docker's network mode `none`.
 pub(super) fn is_isolated(holder: &ContainerInspectResponse) -> bool {
     holder
         .host_config

@@ -1,4 +1,5 @@
-//! What backups need of the engine: the directories of copies, and the containers that use them.
+//! The Docker operations that volume backups need: finding a volume copy's directory, and listing, pausing and running commands
+//! in its containers.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,9 +17,9 @@ use super::marks::MarkFile;
 use super::sticky::{GENERATION_LABEL, NAME_LABEL, find_copy};
 use crate::runtime::options::STICKY_LABEL;
 
-/// The job that created a copy. No other writes into it.
+/// Names the job that created a copy. No other job writes into that copy.
 const JOB_LABEL: &str = "org.quorate.volume-job";
-/// The end of a failed command's output.
+/// How much of the end of a failed command's output is logged.
 const OUTPUT_KEPT_BYTES: usize = 500;
 
 pub(crate) struct VolumeAccess(pub(super) Engine);
@@ -32,7 +33,7 @@ pub(crate) struct LocalCopy {
 /// A container that mounts a copy.
 pub(crate) struct VolumeUser {
     pub(crate) id: String,
-    /// In its task definition, if it is a task's.
+    /// The container's name in its task definition; `None` if it does not belong to a task.
     pub(crate) name: Option<String>,
     pub(crate) task: Option<String>,
     /// Its health check has not passed yet.
@@ -54,7 +55,7 @@ fn is_anonymous(docker_name: &str) -> bool {
 }
 
 fn local(volume: EngineVolume) -> io::Result<LocalCopy> {
-    // The files of others are there only while they are mounted.
+    // The files of other kinds of volumes are present only while they are mounted.
     if volume.driver != "local" || !volume.options.is_empty() {
         return Err(io::Error::other(format!(
             "the Docker volume {} has a driver or options, and only plain local volumes can be copied",
@@ -74,7 +75,7 @@ fn local(volume: EngineVolume) -> io::Result<LocalCopy> {
 }
 
 impl VolumeAccess {
-    /// An empty host is the default one.
+    /// Connects to the engine at `host`, or to the default engine if `host` is empty.
     pub(crate) async fn connect(host: &str) -> io::Result<Self> {
         let engine = if host.is_empty() {
             Engine::connect_with_defaults()
@@ -105,7 +106,7 @@ impl VolumeAccess {
         })?)
     }
 
-    /// The copy that `job` fills. It is created at the first load, and no container has had it.
+    /// Returns the copy that `job` restores into, creating it for the first load. Fails if a container has used the copy.
     pub(crate) async fn new_copy(&self, volume: &StepVolume, job: &str) -> io::Result<LocalCopy> {
         let (name, generation) = (&volume.name, volume.generation);
         let unusable = |why| {
@@ -134,7 +135,7 @@ impl VolumeAccess {
             }
             Err(_) => {
                 return Err(unusable(
-                    "was deleted meanwhile, or other volumes have its names",
+                    "was deleted during the job, or other Docker volumes use both of its possible names",
                 ));
             }
         };
@@ -218,7 +219,7 @@ impl VolumeAccess {
         self.0.pause_container(id).await.map_err(failed)
     }
 
-    /// It need not be paused, or exist.
+    /// Unpauses a container. Succeeds if the container is not paused or does not exist.
     pub(crate) async fn resume(&self, id: &str) -> io::Result<()> {
         match self
             .0
@@ -234,7 +235,7 @@ impl VolumeAccess {
 
     /// Runs a shell command as the container's own user.
     pub(crate) async fn run(&self, id: &str, line: &str) -> io::Result<()> {
-        // The engine cannot end a command, so that of an interrupted step may still run.
+        // Wait for the command of an interrupted step, which may still be running because the engine cannot stop it.
         for exec in self
             .0
             .inspect_container(id, None)
@@ -277,7 +278,7 @@ impl VolumeAccess {
                 None => tokio::time::sleep(super::access::EXIT_POLL).await,
                 Some(0) => return Ok(()),
                 Some(code) => {
-                    // It may hold a secret, so it stays on the machine.
+                    // The output may hold a secret, so it is logged locally and not reported.
                     tracing::warn!(container = id, output = ?String::from_utf8_lossy(&printed), "the command of a backup has failed");
                     return Err(io::Error::other(format!(
                         "exit code {code}; its output is in the log of the agent on the volume's machine"

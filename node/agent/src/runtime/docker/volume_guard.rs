@@ -132,7 +132,7 @@ impl Docker {
                     .map(|(name, value)| (name.to_owned(), value.to_owned()))
                     .into(),
             ),
-            // As process 1 it ignores SIGTERM, which would delay every shutdown.
+            // As process 1, the keeper ignores SIGTERM, which would delay every shutdown.
             stop_signal: Some("SIGKILL".to_owned()),
             host_config: Some(HostConfig {
                 mounts: Some(vec![existing_volume(docker_name, "/volume", true)]),
@@ -149,14 +149,16 @@ impl Docker {
         let name = keeper_name(docker_name);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
         match Box::pin(self.engine.create_container(Some(options), body)).await {
-            Err(error) if !is_status(&error, 409) => {
-                Err(failed("create the keeper of a volume")(error))
-            }
+            Err(error) if !is_status(&error, 409) => Err(failed(
+                "create the container that protects a volume from pruning",
+            )(error)),
             _ => self
                 .engine
                 .start_container(&name, None)
                 .await
-                .map_err(failed("start the keeper of a volume")),
+                .map_err(failed(
+                    "start the container that protects a volume from pruning",
+                )),
         }
     }
 

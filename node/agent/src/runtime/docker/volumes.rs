@@ -122,7 +122,9 @@ impl Docker {
             let volume = volume.ok_or_else(|| cannot("the task has no such volume".to_owned()))?;
             let (kind, source) = self.provide_volume(spec, volume).await.map_err(cannot)?;
             if kind == MountType::VOLUME && self.is_half_filled(&source) {
-                return Err(cannot("it has not got all of its first content".to_owned()));
+                return Err(cannot(
+                    "copying its initial content did not finish".to_owned(),
+                ));
             }
             if let Some(part) = spec.options.extensions.sub_paths.get(&point.container_path) {
                 mounts.push(bind(
@@ -154,13 +156,13 @@ impl Docker {
             .map_err(|error| text(&error))?
             .mountpoint;
         let path = Path::new(&root).join(part);
-        // An agent that is not root cannot look, and the definition counts as host access for that.
+        // An agent that is not root cannot check the path. For that reason the task definition counts as having host access.
         if let Ok(root) = tokio::fs::canonicalize(&root).await
             && !tokio::fs::canonicalize(&path)
                 .await
                 .is_ok_and(|it| it.starts_with(root))
         {
-            return Err(format!("it has no {part}"));
+            return Err(format!("the path {part} does not exist inside the volume"));
         }
         Ok(path)
     }

@@ -131,8 +131,8 @@ impl ProcessAccess {
         };
         let (signal, why) = tokio::select! {
             status = run => return status.map(|status| status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))).map_err(|error| error.to_string()),
-            () = io.input.copy_to(streams.stdin, terminal.is_some(), resize) => (Signal::HUP, "the client left"),
-            () = io.output.closed() => (Signal::HUP, "the client left"),
+            () = io.input.copy_to(streams.stdin, terminal.is_some(), resize) => (Signal::HUP, "the client disconnected"),
+            () = io.output.closed() => (Signal::HUP, "the client disconnected"),
             () = container_ends => (Signal::KILL, "the container has stopped"),
         };
         if !exited.is_cancelled() {
@@ -145,7 +145,7 @@ impl ProcessAccess {
         &self,
         runtime_id: &str,
         record: &ShimRecord,
-        words: &[String],
+        argv: &[String],
         terminal: Option<TerminalSize>,
     ) -> io::Result<(Child, Streams)> {
         // The container's secrets are only in its shim's environment.
@@ -165,7 +165,7 @@ impl ProcessAccess {
             .args(&record.cgroups);
         command
             .envs(resolved)
-            .env(shim::COMMAND_VARIABLE, serde_json::to_string(words)?);
+            .env(shim::COMMAND_VARIABLE, serde_json::to_string(argv)?);
         let Some(size) = terminal else {
             let mut child = command
                 .stdin(Stdio::piped())
@@ -214,7 +214,7 @@ impl ProcessAccess {
 }
 
 fn set_size(terminal: &OwnedFd, size: TerminalSize) {
-    // It fails only for a descriptor that is no terminal.
+    // This fails only if the descriptor is not a terminal.
     let _ = tcsetwinsize(
         terminal,
         Winsize {
@@ -226,7 +226,7 @@ fn set_size(terminal: &OwnedFd, size: TerminalSize) {
     );
 }
 
-/// Every process of a container descends from its shim, which adopts orphans. Pages that they share count once for each.
+/// Sums the usage of the shim's descendants, which include orphans because the shim adopts them. Shared pages count once per process.
 fn sum_descendants(shim: Pid, children: &mut BTreeMap<i32, Vec<(Pid, Stat)>>) -> Option<Counters> {
     let (mut ticks, mut pages, mut parents) = (Stat::read(shim).ok()?.cpu_ticks[1], 0, vec![shim]);
     while let Some(parent) = parents.pop() {

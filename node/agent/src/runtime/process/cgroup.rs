@@ -1,5 +1,5 @@
-//! A cgroup for each process, version 2 or 1, where this user may make one: limits, everything in it killed at once, and word of
-//! a kill for lack of memory. Where it may not be made, the process runs without.
+//! Creates a cgroup (v2 or v1) for each container process. The cgroup enforces limits, lets the agent kill all descendants at
+//! once, and reports out-of-memory kills. If the user may not create cgroups, the process runs without a cgroup.
 
 use std::fs;
 use std::io;
@@ -12,15 +12,15 @@ use tokio::time::sleep;
 use crate::runtime::ContainerSpec;
 
 pub(crate) const ROOT: &str = "/sys/fs/cgroup";
-/// Under this name the cgroups of all tasks are together.
-const OURS: &str = "quorate";
+/// The name of the parent cgroup of all tasks.
+const PARENT_NAME: &str = "quorate";
 pub(crate) const PERIOD_US: u64 = 100_000;
 pub(crate) const MIB: u64 = 1024 * 1024;
-/// The kernel lets go of a cgroup some time after the last process in it is gone.
+/// Removal is retried, because the kernel releases a cgroup only some time after its last process has exited.
 const REMOVE_TRIES: u32 = 100;
 const REMOVE_AGAIN: Duration = Duration::from_millis(20);
 
-/// What a process may have; 0 = no limit of ours.
+/// Resource limits; 0 means that no limit is set.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Limits {
     memory_mib: u64,
@@ -30,7 +30,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Those of a container.
+    /// The limits in a container's specification.
     fn of(spec: &ContainerSpec) -> Self {
         Self {
             memory_mib: spec.memory_mib,
@@ -40,8 +40,8 @@ impl Limits {
         }
     }
 
-    /// Whether this process may hold others to limits, found by trying.
-    pub(super) fn are_to_be_had() -> bool {
+    /// Whether this process can enforce limits. Finds out by creating a test cgroup.
+    pub(super) fn are_supported() -> bool {
         let group = Group::create(&format!("probe-{}", std::process::id()), &Self::default());
         let files = ["memory.max", "memory.limit_in_bytes"];
         let mut places = group
@@ -49,12 +49,12 @@ impl Limits {
             .iter()
             .flat_map(|directory| files.map(|file| directory.join(file)));
         let has_limits = places.any(|place| place.exists());
-        group.is_discarded();
+        group.try_remove();
         has_limits
     }
 }
 
-/// The cgroups of one process: one in version 2, one for each controller in version 1, none where that is not allowed.
+/// The cgroup directories of a container: one with v2, one per controller with v1, and none without permission.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     directories: Vec<PathBuf>,
@@ -98,8 +98,8 @@ impl Group {
         match made {
             Ok(()) => group,
             Err(_not_allowed) => {
-                // Nothing is in it yet, so it goes at once.
-                group.is_discarded();
+                // The group is still empty, so it can be removed at once.
+                group.try_remove();
                 Self::default()
             }
         }
@@ -110,32 +110,32 @@ impl Group {
         Self { directories }
     }
 
-    /// Where it is, to be found again.
+    /// The group's directories, from which `from_directories` reopens it.
     pub(super) fn directories(&self) -> &[PathBuf] {
         &self.directories
     }
 
-    /// Puts this process into it.
+    /// Moves the calling process into the group.
     pub(super) fn enter(&self) -> io::Result<()> {
         self.directories
             .iter()
             .try_for_each(|directory| fs::write(directory.join("cgroup.procs"), "0"))
     }
 
-    /// Kills all that is in it.
+    /// Kills all processes in the group.
     pub(super) fn kill(&self) {
         for directory in &self.directories {
             if fs::write(directory.join("cgroup.kill"), "1").is_ok() {
                 continue;
             }
             for pid in members(directory) {
-                // A failure means that it is gone.
+                // A failure means that the process has already exited.
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
     }
 
-    /// True if the kernel has killed something in it for lack of memory.
+    /// Whether the kernel's OOM killer has killed a process in the group.
     pub(super) fn ran_out_of_memory(&self) -> bool {
         let files = self.directories.iter().flat_map(|directory| {
             ["memory.events", "memory.oom_control"].map(|file| directory.join(file))
@@ -145,10 +145,10 @@ impl Group {
             .any(|text| oom_kills(&text) > 0)
     }
 
-    /// Removes it; what is left in it is killed first.
+    /// Removes the group, killing any processes that remain in it.
     pub(super) async fn remove(self) {
         for _ in 0..REMOVE_TRIES {
-            if self.is_discarded() {
+            if self.try_remove() {
                 return;
             }
             self.kill();
@@ -156,13 +156,17 @@ impl Group {
         }
     }
 
-    fn is_discarded(&self) -> bool {
+    /// Tries once to remove the group. Returns whether it is gone.
+    fn try_remove(&self) -> bool {
         let is_all_gone = self.directories.iter().all(|directory| is_gone(directory));
-        // The directory of all goes with the last; while there are others, it cannot.
+        // Also try to remove the shared parents, which succeeds only after their last child is gone.
         let ours = self.directories.iter().flat_map(|directory| {
             let parents = directory.ancestors().skip(1).take(2);
             parents.filter(|parent| {
-                parent.ends_with(OURS) || parent.parent().is_some_and(|above| above.ends_with(OURS))
+                parent.ends_with(PARENT_NAME)
+                    || parent
+                        .parent()
+                        .is_some_and(|above| above.ends_with(PARENT_NAME))
             })
         });
         ours.for_each(|ours| drop(fs::remove_dir(ours)));
@@ -191,8 +195,9 @@ fn oom_kills(text: &str) -> u64 {
     counts.max().unwrap_or(0)
 }
 
-/// Own cgroup first, so that whoever limits the agent limits its tasks; but a cgroup with processes in it can pass no controllers on unless it is
-/// the root. A systemd service stays inside its unit's subtree, where `DelegateSubgroup=` keeps the unit's own cgroup free of processes.
+/// The candidate parent cgroups. The agent's own cgroup comes first, so that its limits also cover the tasks. But a non-root
+/// cgroup that has processes cannot delegate controllers, so there is a fallback. For a systemd service, the fallback is the
+/// unit's cgroup, which `DelegateSubgroup=` keeps free of processes.
 fn parents_v2(own: &str) -> Vec<PathBuf> {
     let path = own
         .lines()
@@ -206,31 +211,31 @@ fn parents_v2(own: &str) -> Vec<PathBuf> {
     vec![own, fallback]
 }
 
-/// Without a parent that passes controllers on there are no limits, but all of its processes are still found and killed as one.
+/// Chooses the group's directory. If no parent delegates controllers, the group has no limits, but can still be killed as a whole.
 fn place_v2(parents: &[PathBuf], name: &str) -> Vec<PathBuf> {
     let parent = parents
         .iter()
-        .find(|parent| passes_on(parent))
+        .find(|parent| delegate_controllers(parent))
         .or(parents.first());
     parent
-        .map(|parent| parent.join(OURS).join(name))
+        .map(|parent| parent.join(PARENT_NAME).join(name))
         .into_iter()
         .collect()
 }
 
 fn make(directory: &Path) -> io::Result<()> {
-    // The directory of all is removed with the last one in it, perhaps between these two steps.
+    // Retry once: the shared parent may be removed concurrently, together with its last child.
     let made = fs::create_dir_all(directory).or_else(|_| fs::create_dir_all(directory));
     made?;
     if let Some(ours) = directory.parent() {
-        passes_on(ours);
+        delegate_controllers(ours);
     }
     Ok(())
 }
 
-fn passes_on(directory: &Path) -> bool {
+fn delegate_controllers(directory: &Path) -> bool {
     let control = directory.join("cgroup.subtree_control");
-    // Writing fails where it may not be passed on, and where it is already is told by reading.
+    // The write fails if delegation is not allowed. The read shows whether the controllers are enabled anyway.
     let _ = fs::write(&control, "+memory +cpu");
     fs::read_to_string(&control).is_ok_and(|on| {
         ["memory", "cpu"]
@@ -248,7 +253,7 @@ fn limit_v2(directory: &Path, limits: &Limits) -> io::Result<()> {
             directory.join("memory.max"),
             (limits.memory_mib * MIB).to_string(),
         )?;
-        // Not there without swap.
+        // This file does not exist on a machine without swap.
         let _ = fs::write(directory.join("memory.swap.max"), "0");
     }
     if limits.memory_reservation_mib > 0 {
@@ -277,7 +282,7 @@ fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
 }
 
-/// Time in each period for so many 1024ths of a CPU; the kernel takes no less than a millisecond.
+/// The CPU quota per period for `units` (1024 per core). The kernel's minimum is one millisecond.
 pub(crate) fn quota_us(units: u64) -> u64 {
     (units * PERIOD_US / 1024).max(1_000)
 }
@@ -286,7 +291,9 @@ fn places_v1(own: &str, name: &str) -> Vec<PathBuf> {
     let parents = ["memory", "cpu"]
         .into_iter()
         .filter_map(|controller| parent_v1(own, controller));
-    parents.map(|parent| parent.join(OURS).join(name)).collect()
+    parents
+        .map(|parent| parent.join(PARENT_NAME).join(name))
+        .collect()
 }
 
 fn parent_v1(own: &str, controller: &str) -> Option<PathBuf> {
@@ -304,7 +311,7 @@ fn parent_v1(own: &str, controller: &str) -> Option<PathBuf> {
         .into_iter()
         .find(|mount| mount.is_dir())?;
     let below = mount.join(path.trim_start_matches('/'));
-    // In a container the path may be one of the host's, which is not to be seen from inside.
+    // Inside a container, the path may be a host path that is not visible.
     Some(if below.is_dir() { below } else { mount })
 }
 

@@ -1,5 +1,5 @@
-//! The health check of a process, run by its shim as Docker's engine runs its own: so it goes on while no agent is there, and what it
-//! found is on disk.
+//! Health checks for the process runtime. The container's shim runs them and writes the result to disk, so they continue while
+//! the agent is down, as they do with Docker.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cgroup::Group;
 use super::record::Files;
 use super::shim::{CHECK, PROCESS_SHIM, pid, signal_all};
-use crate::runtime::{ContainerSpec, Health, HealthCheck, HealthStatus, OUTPUT_MOST};
+use crate::runtime::{ContainerSpec, Health, HealthCheck, HealthStatus, OUTPUT_MAX};
 
-/// What a check printed may still be on its way when it has ended.
-const LAST_WORDS: Duration = Duration::from_millis(100);
+/// How long to wait for remaining output after a check has exited.
+const OUTPUT_WAIT: Duration = Duration::from_millis(100);
 
-/// How the runs of a check add up. The rules are Docker's.
+/// Derives the health status from consecutive results, by Docker's rules.
 #[derive(Debug, Default)]
 struct Streak {
     status: HealthStatus,
@@ -31,7 +31,7 @@ struct Streak {
 }
 
 impl Streak {
-    /// Takes one run, begun so long after the container's start, and says how well the container is by it.
+    /// Records a run that began `since_start` after the container started. Returns the new status.
     fn take(&mut self, check: &HealthCheck, since_start: Duration, passed: bool) -> HealthStatus {
         let is_starting = self.status == HealthStatus::Unknown
             && since_start < Duration::from_secs(check.start_period_s);
@@ -48,7 +48,7 @@ impl Streak {
     }
 }
 
-/// Runs the check again and again, and writes down what it says whenever that changes. `running` is the process of the run under way.
+/// Runs the check periodically, and writes the status to disk when it changes. `running` holds the pid of the current run.
 pub(super) async fn run_health_checks(
     spec: &ContainerSpec,
     files: &Files,
@@ -67,24 +67,24 @@ pub(super) async fn run_health_checks(
         let run = run(check, files, group, running).await;
         running.set(None);
         let (passed, output) = run.unwrap_or_else(|error| {
-            let text = format!("run the health check: {error}");
+            let text = format!("cannot run the health check: {error}");
             (false, text.into_bytes())
         });
         let status = streak.take(check, since_start, passed);
-        // A check may print a secret, which no record may hold.
+        // A check may print a secret, which must not be written to disk.
         let output = if spec.options.has_secrets() {
             Vec::new()
         } else {
             output
         };
-        // What could not be written is written after the next run.
+        // A failed write is retried after the next run.
         if status != written && files.write_health(&Health::new(status, &output)).is_ok() {
             written = status;
         }
     }
 }
 
-/// One run: whether it passed, and what it printed.
+/// Runs the check once. Returns whether it passed, and its output.
 async fn run(
     check: &HealthCheck,
     files: &Files,
@@ -120,7 +120,7 @@ fn spawn(files: &Files, group: &Group, output: io::PipeWriter) -> io::Result<Chi
     command.spawn()
 }
 
-/// Whether the run came to a good end. What it left behind may hold the pipe open; nobody waits for that.
+/// Waits for the check to exit and returns whether it passed. Does not wait for leftover children that hold the pipe open.
 async fn end_of(
     child: &mut Child,
     reader: &mut pipe::Receiver,
@@ -134,16 +134,16 @@ async fn end_of(
         }
     };
     if !reading.is_terminated() {
-        let _ = timeout(LAST_WORDS, reading).await;
+        let _ = timeout(OUTPUT_WAIT, reading).await;
     }
     Ok(status.success())
 }
 
-/// Reads to the end, and keeps the beginning.
+/// Drains the pipe, keeping only the beginning of the output.
 async fn keep(reader: &mut pipe::Receiver, output: &mut Vec<u8>) {
     let mut buffer = [0; 1024];
     while let Ok(read @ 1..) = reader.read(&mut buffer).await {
-        let room = OUTPUT_MOST.saturating_sub(output.len());
+        let room = OUTPUT_MAX.saturating_sub(output.len());
         output.extend_from_slice(&buffer[..read.min(room)]);
     }
 }
@@ -163,7 +163,7 @@ mod tests {
         }
     }
 
-    /// What each of these runs makes of a container: `+` passes, `-` fails; one every five seconds, the first at five.
+    /// The status after each run, where `+` passes and `-` fails. The runs begin at 5 s, 10 s and so on.
     fn after(check: &HealthCheck, runs: &str) -> String {
         let mut streak = Streak::default();
         let mut since_start = Duration::ZERO;
@@ -195,7 +195,7 @@ mod tests {
             (&no_start_period, "+--+--+-", "HHHHHHHH"),
             (&no_start_period, "----+", "??UUH"),
             (&once_is_enough, "-+-", "UHU"),
-            // The first is begun in the start period; the second, at its end, is not.
+            // The first run begins within the start period. The second begins at its end, so it counts.
             (&check(), "----", "???U"),
             // After a success failures count, in the start period too.
             (&check(), "+---", "HHHU"),

@@ -1,4 +1,4 @@
-//! From a container's specification to an executable, its arguments, its environment and its user on this host.
+//! Resolves a container's specification to an executable, arguments, an environment and a user on this host, and executes it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,11 +13,11 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use crate::runtime::ContainerSpec;
 use crate::runtime::options::Ulimit;
 
-/// The image that means this executable.
+/// The image name that runs this executable's built-in sample application.
 const SAMPLE_APP: &str = "quorate/sample-app";
 /// Where NVIDIA's libraries look for the devices that a process may use.
 const VISIBLE_GPUS: [&str; 2] = ["NVIDIA_VISIBLE_DEVICES", "CUDA_VISIBLE_DEVICES"];
-/// What a process gets that is told no other; the agent's own environment is none of its business.
+/// The default `PATH`. A task does not inherit the agent's environment.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Values that must not be written to disk reach the shim and its children as variables with this prefix.
@@ -59,7 +59,7 @@ fn set_limit(limit: &Ulimit) -> Result<(), String> {
         "rttime" => Resource::Rttime,
         "sigpending" => Resource::Sigpending,
         "stack" => Resource::Stack,
-        other => return Err(format!("ulimit {other} is not known")),
+        other => return Err(format!("unknown ulimit {other}")),
     };
     // A negative limit is unlimited.
     let (current, maximum) = (
@@ -67,63 +67,63 @@ fn set_limit(limit: &Ulimit) -> Result<(), String> {
         u64::try_from(limit.hard_limit).ok(),
     );
     setrlimit(resource, Rlimit { current, maximum })
-        .map_err(|error| format!("set ulimit {}: {error}", limit.name))
+        .map_err(|error| format!("cannot set ulimit {}: {error}", limit.name))
 }
 
-/// Says why `spec` cannot be run here, before anything is made for it.
+/// Validates that `spec` can run on this host, before any files are created for it.
 pub(super) fn check(spec: &ContainerSpec) -> Result<(), String> {
     Launch::of(spec, Path::new("/")).map(|_| ())
 }
 
-/// Becomes the process. Returns only if that failed.
+/// Replaces this process with the container's command. Returns only on failure, with the reason.
 pub(super) fn exec(spec: &ContainerSpec, work: &Path) -> String {
     let limits = spec.options.ulimits.iter();
-    become_one(
+    exec_launch(
         Launch::of(spec, work)
             .and_then(|launch| limits.clone().try_for_each(set_limit).map(|()| launch)),
         work,
     )
 }
 
-/// Becomes a run of `words` beside the process: in its directory and environment, as its user. Returns only if that failed.
-pub(super) fn exec_beside(spec: &ContainerSpec, words: Vec<String>, work: &Path) -> String {
-    become_one(Launch::of_words(spec, words, work), work)
+/// Replaces this process with another command, in the container's directory and environment and as its user. Returns only on failure.
+pub(super) fn exec_beside(spec: &ContainerSpec, argv: Vec<String>, work: &Path) -> String {
+    exec_launch(Launch::of_argv(spec, argv, work), work)
 }
 
-fn become_one(launch: Result<Launch, String>, work: &Path) -> String {
+fn exec_launch(launch: Result<Launch, String>, work: &Path) -> String {
     let launch = match launch {
         Ok(launch) => launch,
         Err(reason) => return reason,
     };
-    drop_shield();
+    reset_oom_score();
     let mut command = Command::new(&launch.executable);
-    command.arg0(&launch.words[0]).args(&launch.words[1..]);
+    command.arg0(&launch.argv[0]).args(&launch.argv[1..]);
     command
         .env_clear()
         .envs(&launch.environment)
         .current_dir(&launch.directory);
     if let Some(user) = launch.user {
-        // Its own directory is its to write in; a failure shows when it tries.
+        // Let the user write to the work directory. If this fails, the task gets an error when it writes.
         let _ = std::os::unix::fs::chown(work, Some(user.uid), Some(user.gid));
         command.uid(user.uid).gid(user.gid);
     }
     let error = command.exec();
-    format!("exec: {:?}: {error}", launch.words[0])
+    format!("exec: {:?}: {error}", launch.argv[0])
 }
 
-/// Whoever runs the agent may shield it from being killed when the machine lacks memory (`OOMScoreAdjust=` of systemd). Children inherit
-/// that, and a task must not: then the kernel would kill something better instead.
-fn drop_shield() {
+/// Resets an inherited protection from the OOM killer, such as the agent's `OOMScoreAdjust=` in systemd. If a task kept that
+/// protection, the kernel would kill a more important process instead.
+fn reset_oom_score() {
     const SCORE: &str = "/proc/self/oom_score_adj";
     if fs::read_to_string(SCORE).is_ok_and(|score| score.starts_with('-')) {
-        // Raising it is always allowed.
+        // Raising the score is always allowed.
         let _ = fs::write(SCORE, "0");
     }
 }
 
 struct Launch {
     executable: PathBuf,
-    words: Vec<String>,
+    argv: Vec<String>,
     environment: BTreeMap<String, String>,
     directory: PathBuf,
     user: Option<User>,
@@ -132,29 +132,29 @@ struct Launch {
 impl Launch {
     fn of(spec: &ContainerSpec, work: &Path) -> Result<Self, String> {
         if is_sample_app(&spec.image) {
-            let words = ["quorate", "sample-app"].map(str::to_owned).into_iter();
-            let words = words.chain(spec.command.clone()).collect();
-            return Self::with(spec, words, work, |_, _| Ok("/proc/self/exe".into()));
+            let argv = ["quorate", "sample-app"].map(str::to_owned).into_iter();
+            let argv = argv.chain(spec.command.clone()).collect();
+            return Self::with(spec, argv, work, |_, _| Ok("/proc/self/exe".into()));
         }
-        let words = spec.entry_point.iter().chain(&spec.command);
-        let mut words: Vec<String> = words.cloned().collect();
-        if words.is_empty() {
-            words.push(spec.image.clone());
+        let argv = spec.entry_point.iter().chain(&spec.command);
+        let mut argv: Vec<String> = argv.cloned().collect();
+        if argv.is_empty() {
+            argv.push(spec.image.clone());
         }
-        Self::of_words(spec, words, work)
+        Self::of_argv(spec, argv, work)
     }
 
-    /// Other words, of which there is one at least.
-    fn of_words(spec: &ContainerSpec, words: Vec<String>, work: &Path) -> Result<Self, String> {
-        let word = words[0].clone();
-        Self::with(spec, words, work, |environment, directory| {
+    /// Resolves an explicit command line, which must not be empty.
+    fn of_argv(spec: &ContainerSpec, argv: Vec<String>, work: &Path) -> Result<Self, String> {
+        let word = argv[0].clone();
+        Self::with(spec, argv, work, |environment, directory| {
             find(&word, environment, directory)
         })
     }
 
     fn with(
         spec: &ContainerSpec,
-        words: Vec<String>,
+        argv: Vec<String>,
         work: &Path,
         find: impl FnOnce(&BTreeMap<String, String>, &Path) -> Result<PathBuf, String>,
     ) -> Result<Self, String> {
@@ -173,7 +173,7 @@ impl Launch {
         };
         Ok(Self {
             executable,
-            words,
+            argv,
             environment,
             directory,
             user,
@@ -201,7 +201,7 @@ fn environment(spec: &ContainerSpec) -> BTreeMap<String, String> {
         environment.insert("PORT".to_owned(), port.host.to_string());
     }
     environment.extend(spec.full_environment());
-    // Over what the definition says: the other devices belong to others.
+    // This overrides the task definition, because the other GPUs belong to other containers.
     if !spec.tag.gpus.is_empty() {
         let ids = spec.tag.gpus.join(",");
         environment.extend(VISIBLE_GPUS.map(|name| (name.to_owned(), ids.clone())));
@@ -242,7 +242,7 @@ impl User {
             .split_once(':')
             .map_or((text, None), |(user, group)| (user, Some(group)));
         let users = fs::read_to_string("/etc/passwd")
-            .map_err(|error: io::Error| format!("read /etc/passwd: {error}"))?;
+            .map_err(|error: io::Error| format!("cannot read /etc/passwd: {error}"))?;
         let entry = entry(&users, user);
         let uid = user
             .parse()
@@ -253,7 +253,7 @@ impl User {
                 let groups = fs::read_to_string("/etc/group").ok()?;
                 self::entry(&groups, group)?.get(2)?.parse().ok()
             }),
-            // A number that no user has is also the group, so that it never runs in root's.
+            // An unknown uid is also used as the gid, so that the process never runs in root's group.
             None => entry
                 .as_ref()
                 .and_then(|entry| entry.get(3)?.parse().ok())

@@ -28,13 +28,13 @@ pub(crate) fn count_lines(bytes: &[u8]) -> u64 {
     memchr::memchr_iter(b'\n', bytes).count() as u64
 }
 
-/// `NAME`, and the older `NAME.1`, `NAME.2` and so on.
+/// A log file `NAME` that is rotated to `NAME.1`, `NAME.2` and so on.
 pub(crate) struct RotatingFile {
     path: PathBuf,
     file: File,
     length: u64,
     pub(crate) limit: u64,
-    /// In all files, including those that could not be written.
+    /// The total number of lines across all files, including lines that could not be written.
     lines: u64,
 }
 
@@ -61,7 +61,7 @@ impl RotatingFile {
         if self.length >= self.limit {
             let older = |number: u32| self.path.with_extension(number.to_string());
             for number in (1..OLDER_FILES).rev() {
-                // It does not exist before that many rotations.
+                // The older file does not exist until there have been that many rotations.
                 let _ = fs::rename(older(number), older(number + 1));
             }
             fs::rename(&self.path, older(1))?;
@@ -70,7 +70,7 @@ impl RotatingFile {
                 lines: self.lines,
                 ..Self::open(self.path.clone())?
             };
-            // Without it a reader reports a gap of unknown size.
+            // If this fails, a reader reports a gap of unknown size.
             let _ = fsetxattr(
                 &self.file,
                 LINES_BEFORE,

@@ -1,11 +1,11 @@
-//! Containers as plain processes, for hosts without an engine: own session, own directory, own cgroup where that is allowed.
-//! There is no image, no network and no file system of its own: the host's are used, and host ports are told by environment.
+//! Runs containers as plain processes, for hosts without Docker. Each process gets its own session, directory and, if permitted,
+//! cgroup. It uses the host's network and file system, and learns its host ports from environment variables.
 //!
-//! `entryPoint` and `command` name an executable of the host. Without either, the image is taken as the path of one. The image
-//! `quorate/sample-app` is this very executable, run as `sample-app`. `privileged`, `readonlyRootFilesystem`, `hostname` and
-//! the network modes have no meaning here.
+//! `entryPoint` and `command` name an executable on the host. If both are empty, the image name is used as the executable's path.
+//! The image `quorate/sample-app` runs this executable's `sample-app` subcommand. `privileged`, `readonlyRootFilesystem`,
+//! `hostname` and the network mode are ignored.
 //!
-//! Every process runs under a shim (see [`shim`]), which outlives the agent and writes down how it ended. In the data directory:
+//! Every process runs under a [`shim`], which outlives the agent and records the exit. The files in the data directory are
 //! `containers/TASK-NAME/{spec.json, shim.json, stdout, stderr, work/}`, and `exits/TASK-NAME.json` and `health/TASK-NAME.json`.
 
 pub(super) mod access;
@@ -36,22 +36,20 @@ pub(crate) use launch::is_sample_app;
 pub use shim::{PROCESS_SHIM, shim_main};
 
 use super::{
-    ContainerSpec, Exit, MetadataRoute, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
-    StopSignal, output,
+    ContainerSpec, Exit, ListedContainer, ListedState, MetadataRoute, Runtime, RuntimeError,
+    StartError, Started, StopSignal, output,
 };
 use crate::clock;
 use record::{Files, ShimRecord};
 
-/// This executable, which hands `process-shim ...` to [`shim_main`]. The link is resolved in the child, and leads to this program
-/// though its file was replaced by an upgrade.
+/// The current executable, which passes `process-shim ...` to [`shim_main`]. This link still works after an upgrade has replaced the file.
 const SHIM: &str = "/proc/self/exe";
-/// How long a shim may take to say that its process runs; only a machine in deep trouble needs a second.
+/// Timeout for a shim to report that its process has started. That normally takes well under a second.
 const SHIM_WAIT: Duration = Duration::from_secs(20);
-/// The rest of a file name's 255 bytes is for the task's id, temporary names and cgroups.
-const NAME_MOST: usize = 128;
-/// Every exit changes the directory of exits, and every change of health that of health; a look at one is a single call, however
-/// many processes there are.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The maximum length of a container name. The rest of a file name's 255 bytes is needed for the task id, temporary names and cgroups.
+const NAME_MAX: usize = 128;
+/// How often the `exits` and `health` directories are polled for changes. A poll costs one `stat` each, for any number of processes.
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
 const LOOPBACK: MetadataRoute = MetadataRoute::Address(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
@@ -77,27 +75,29 @@ impl Process {
         super::access::Access::Process(access::ProcessAccess(self.home.clone()))
     }
 
-    /// Whether processes can be held to limits on this host.
+    /// Whether CPU and memory limits can be enforced on this host.
     pub(crate) fn has_limits(&self) -> bool {
-        cgroup::Limits::are_to_be_had()
+        cgroup::Limits::are_supported()
     }
 
-    fn sight(&self, files: &Files) -> Result<Option<Sighting>, RuntimeError> {
+    fn describe(&self, files: &Files) -> Result<Option<ListedContainer>, RuntimeError> {
         let Some(spec) = files
             .spec()
             .map_err(system("read the record of a process"))?
         else {
             return Ok(None);
         };
-        let state = self.state(files).map_err(system("look after a process"))?;
+        let state = self
+            .state(files)
+            .map_err(system("read the state of a process"))?;
         let health = match &spec.health_check {
             None => None,
             Some(_) => {
-                let said = files.health();
-                Some(said.map_err(system("read what a health check says"))?)
+                let result = files.health();
+                Some(result.map_err(system("read the result of a health check"))?)
             }
         };
-        Ok(Some(Sighting {
+        Ok(Some(ListedContainer {
             tag: spec.tag,
             runtime_id: files.id().to_owned(),
             state,
@@ -105,17 +105,17 @@ impl Process {
         }))
     }
 
-    fn state(&self, files: &Files) -> std::io::Result<Seen> {
+    fn state(&self, files: &Files) -> std::io::Result<ListedState> {
         if let Some(exit) = files.exit()? {
             return Ok(self.exited(files, exit));
         }
         let Some(shim) = files.shim()? else {
-            return Ok(Seen::Created);
+            return Ok(ListedState::Created);
         };
         if shim.shim.is_alive() {
-            return Ok(Seen::Running);
+            return Ok(ListedState::Running);
         }
-        // It may have written its last word between the two looks.
+        // The shim may have recorded the exit since the first read.
         if let Some(exit) = files.exit()? {
             return Ok(self.exited(files, exit));
         }
@@ -124,7 +124,7 @@ impl Process {
         Ok(self.exited(files, exit))
     }
 
-    fn exited(&self, files: &Files, mut exit: Exit) -> Seen {
+    fn exited(&self, files: &Files, mut exit: Exit) -> ListedState {
         if output::is_wanted(&exit) {
             let read = || {
                 output::tail_of_files(&files.path("stdout"), &files.path("stderr"))
@@ -137,7 +137,7 @@ impl Process {
                     .or_insert_with(read),
             );
         }
-        Seen::Exited(exit)
+        ListedState::Exited(exit)
     }
 
     async fn launch(&self, files: &Files, spec: &ContainerSpec) -> Result<(), StartError> {
@@ -152,22 +152,24 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
-        // Neither this nor the end of the agent kills it; the runtime reaps it when it ends.
+        // The shim must outlive this handle and the agent. Tokio reaps the shim when it exits.
         command.kill_on_drop(false);
         let mut child = command
             .spawn()
-            .map_err(|error| StartError::CannotStart(format!("start the shim: {error}")))?;
+            .map_err(|error| StartError::CannotStart(format!("cannot start the shim: {error}")))?;
         let mut lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         match timeout(SHIM_WAIT, lines.next_line()).await {
             Ok(Ok(Some(line))) if line == shim::STARTED => Ok(()),
             Ok(Ok(Some(line))) => Err(StartError::CannotStart(line)),
             Ok(Ok(None)) => Err(StartError::CannotStart(
-                "the shim ended without a word".to_owned(),
+                "the shim exited before it reported the start of the process".to_owned(),
             )),
             Ok(Err(error)) => Err(StartError::CannotStart(format!(
-                "listen to the shim: {error}"
+                "cannot read the shim's output: {error}"
             ))),
-            Err(late) => Err(StartError::CannotStart(format!("the shim: {late}"))),
+            Err(late) => Err(StartError::CannotStart(format!(
+                "the shim did not report the start of the process: {late}"
+            ))),
         }
     }
 }
@@ -177,14 +179,13 @@ impl Runtime for Process {
         ("process", env!("CARGO_PKG_VERSION").to_owned())
     }
 
-    async fn list(&self, instances: &[String]) -> Result<Vec<Sighting>, RuntimeError> {
-        let mut sightings = Vec::new();
+    async fn list(&self, instances: &[String]) -> Result<Vec<ListedContainer>, RuntimeError> {
+        let mut entries = Vec::new();
         for files in record::all(&self.home).map_err(system("list processes"))? {
-            let sighting = self.sight(&files)?;
-            sightings
-                .extend(sighting.filter(|sighting| instances.contains(&sighting.tag.instance_id)));
+            let entry = self.describe(&files)?;
+            entries.extend(entry.filter(|entry| instances.contains(&entry.tag.instance_id)));
         }
-        Ok(sightings)
+        Ok(entries)
     }
 
     async fn start(
@@ -195,9 +196,9 @@ impl Runtime for Process {
         if cancel.is_cancelled() {
             return Err(StartError::Cancelled);
         }
-        if spec.tag.key.container.len() > NAME_MOST {
+        if spec.tag.key.container.len() > NAME_MAX {
             return Err(StartError::CannotCreate(format!(
-                "a process has a name of at most {NAME_MOST} characters"
+                "the container name is too long; the process runtime allows at most {NAME_MAX} characters"
             )));
         }
         let files = Files::of(&self.home, &spec.tag.key);
@@ -207,10 +208,10 @@ impl Runtime for Process {
             launch::check(spec).map_err(StartError::CannotStart)?;
             files.create(spec).map_err(cannot_create)?;
         }
-        if self.state(&files).map_err(cannot_create)? == Seen::Created
+        if self.state(&files).map_err(cannot_create)? == ListedState::Created
             && let Err(error) = self.launch(&files, spec).await
         {
-            // Of what never ran nothing is worth keeping.
+            // The process never ran, so its files are not worth keeping.
             files.remove().map_err(cannot_create)?;
             return Err(error);
         }
@@ -229,7 +230,7 @@ impl Runtime for Process {
         else {
             return Ok(());
         };
-        // The shim alone can signal without fear of a reused number: it has not yet waited for its process.
+        // Signal through the shim. Only the shim is safe from pid reuse, because it has not reaped its child yet.
         let signal = match signal {
             StopSignal::Stop => Signal::TERM,
             StopSignal::Kill => Signal::USR1,
@@ -253,7 +254,9 @@ impl Runtime for Process {
             cgroup::Group::from_directories(shim.cgroups).remove().await;
         }
         self.outputs.lock().remove(runtime_id);
-        files.remove().map_err(system("remove what a process left"))
+        files
+            .remove()
+            .map_err(system("remove the files of a process"))
     }
 
     fn capabilities(&self) -> Vec<String> {
@@ -284,7 +287,7 @@ impl Runtime for Process {
         vec![LOOPBACK]
     }
 
-    async fn watch(&self, poke: Arc<Notify>) -> Infallible {
+    async fn watch(&self, wakeup: Arc<Notify>) -> Infallible {
         let places = [record::EXITS, record::HEALTH].map(|place| self.home.join(place));
         let changed = || {
             places.each_ref().map(|place| {
@@ -295,25 +298,25 @@ impl Runtime for Process {
         };
         let mut known = changed();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
             let now = changed();
             if now != known {
                 known = now;
-                poke.notify_one();
+                wakeup.notify_one();
             }
         }
     }
 }
 
-/// The shim was killed, or the machine was restarted: end what may be left, and say that the code is not known.
+/// Handles a shim that was killed or lost in a reboot: kills any remaining processes, and returns an exit without a code.
 fn end_without_shim(record: &ShimRecord) -> Exit {
     cgroup::Group::from_directories(record.cgroups.clone()).kill();
     if record.process.is_alive() {
-        // Its own group, since it leads a session; a failure means that it went by itself.
+        // The process leads its own session and group. A failure means that it has already exited.
         let _ = rustix::process::kill_process_group(record.process.pid(), Signal::KILL);
     }
     let reason =
-        "ContainerNotFoundError: the process was ended with its shim, its exit code is not known"
+        "ContainerNotFoundError: the shim that supervised the process is gone, so the exit code is unknown"
             .to_owned();
     Exit {
         code: None,

@@ -1,4 +1,4 @@
-//! What is on disk for each process, and how a process is known again: by number, start time and boot, since numbers are reused.
+//! The on-disk records of the process runtime. A process is identified by its pid, start time and boot id, because pids are reused.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,9 +13,9 @@ use crate::runtime::{ContainerSpec, Exit, Health, Key};
 
 /// Directory of running and ended processes.
 pub(super) const CONTAINERS: &str = "containers";
-/// Directory of exits; apart from the others so that one look sees whether there are more.
+/// Directory of exit records. It is separate so that one `stat` detects any new exit.
 pub(super) const EXITS: &str = "exits";
-/// Directory of what health checks say, apart from the others for the same reason.
+/// Directory of health check results. It is separate so that one `stat` detects any change.
 pub(super) const HEALTH: &str = "health";
 
 /// The files of one process.
@@ -51,54 +51,54 @@ impl Files {
         &self.id
     }
 
-    /// The directory of all processes.
+    /// The runtime's root directory.
     pub(super) fn home(&self) -> &Path {
         &self.home
     }
 
-    /// A file beside the records.
+    /// The path of the file `name` in this process's directory.
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
-    /// Makes the directory; the specification comes last, so that there is all of it or none.
+    /// Creates the directory. The specification is written last, so its presence shows that the directory is complete.
     pub(super) fn create(&self, spec: &ContainerSpec) -> io::Result<()> {
         fs::create_dir_all(self.path("work"))?;
         quorate_files::write_private(&self.path("spec.json"), &serde_json::to_vec(spec)?)
     }
 
-    /// The specification, if the process was made.
+    /// Reads the specification, if the container was created.
     pub(super) fn spec(&self) -> io::Result<Option<ContainerSpec>> {
         read(&self.path("spec.json"))
     }
 
-    /// Who runs it, if it was started.
+    /// Reads the shim's record, if the process was started.
     pub(super) fn shim(&self) -> io::Result<Option<ShimRecord>> {
         read(&self.path("shim.json"))
     }
 
-    /// Writes down who runs it.
+    /// Writes the shim's record.
     pub(super) fn write_shim(&self, record: &ShimRecord) -> io::Result<()> {
         quorate_files::write_private(&self.path("shim.json"), &serde_json::to_vec(record)?)
     }
 
-    /// How it ended, if it has.
+    /// Reads the exit record, if the process has exited.
     pub(super) fn exit(&self) -> io::Result<Option<Exit>> {
         read(&self.exit)
     }
 
-    /// Writes down how it ended. The draft of it lies beside the other records: an agent that starts clears the directory of
-    /// exits of all that belongs to no process, and must not take it from under a shim.
+    /// Writes the exit record. The temporary file is in the process's own directory, because a starting agent deletes unknown
+    /// files in the directory of exits.
     pub(super) fn write_exit(&self, exit: &Exit) -> io::Result<()> {
         quorate_files::write_private_via(&self.directory, &self.exit, &serde_json::to_vec(exit)?)
     }
 
-    /// What its health check says, once it has said something.
+    /// Reads the health check's result, if there is a result yet.
     pub(super) fn health(&self) -> io::Result<Option<Health>> {
         read(&self.health)
     }
 
-    /// Writes down what its health check says, by the same way as its exit.
+    /// Writes the health check's result, with the temporary file placed as in [`Self::write_exit`].
     pub(super) fn write_health(&self, health: &Health) -> io::Result<()> {
         quorate_files::write_private_via(
             &self.directory,
@@ -114,7 +114,7 @@ impl Files {
         quorate_files::remove_file(&self.exit)
     }
 
-    /// Removes everything; the exit last, since without it the rest would look lost.
+    /// Removes all files. The exit record goes last, because without it the process would appear lost.
     pub(super) fn remove(&self) -> io::Result<()> {
         quorate_files::remove_dir(&self.directory)?;
         quorate_files::remove_file(&self.health)?;
@@ -122,7 +122,7 @@ impl Files {
     }
 }
 
-/// Makes the directories, and removes what crashes in the middle of making or removing have left.
+/// Creates the directories, and cleans up after crashes during the creation or removal of a container.
 pub(super) fn prepare(home: &Path) -> io::Result<()> {
     fs::create_dir_all(home.join(CONTAINERS))?;
     fs::create_dir_all(home.join(EXITS))?;
@@ -132,15 +132,15 @@ pub(super) fn prepare(home: &Path) -> io::Result<()> {
         if files.spec()?.is_none() {
             files.remove()?;
         } else {
-            // The first release let every user read it, and it holds the environment.
+            // The first release made this file world-readable, although it holds the environment.
             fs::set_permissions(files.path("spec.json"), fs::Permissions::from_mode(0o600))?;
         }
     }
-    clear_words(home, &known)
+    remove_orphaned_records(home, &known)
 }
 
-/// Removes exits and words of checks that belong to none of `known`.
-fn clear_words(home: &Path, known: &[Files]) -> io::Result<()> {
+/// Removes the exit and health records that belong to no process in `known`.
+fn remove_orphaned_records(home: &Path, known: &[Files]) -> io::Result<()> {
     for directory in [EXITS, HEALTH] {
         for entry in fs::read_dir(home.join(directory))? {
             let path = entry?.path();
@@ -172,26 +172,26 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     }
 }
 
-/// What a shim writes down when its process has been started.
+/// The record that a shim writes after it has started its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ShimRecord {
-    pub(super) shim: ProcessMark,
-    pub(super) process: ProcessMark,
-    /// Cgroups that are to be removed in the end.
+    pub(super) shim: ProcessIdentity,
+    pub(super) process: ProcessIdentity,
+    /// The cgroups to remove together with the container.
     pub(super) cgroups: Vec<PathBuf>,
 }
 
-/// One process and no other, ever.
+/// Identifies a process uniquely, even across pid reuse and reboots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ProcessMark {
+pub(super) struct ProcessIdentity {
     number: i32,
     /// Clock ticks from boot to its start.
     start: u64,
     boot: String,
 }
 
-impl ProcessMark {
-    /// Marks a process that is there now; for the caller's own children, which cannot be mistaken before they are waited for.
+impl ProcessIdentity {
+    /// Identifies a live process. This is safe for the caller's children, whose pids cannot be reused until they are reaped.
     pub(super) fn of(pid: Pid) -> io::Result<Self> {
         let status = Stat::read(pid)?;
         Ok(Self {
@@ -201,12 +201,12 @@ impl ProcessMark {
         })
     }
 
-    /// Its number.
+    /// The process id.
     pub(super) fn pid(&self) -> Pid {
         Pid::from_raw(self.number).expect("taken from a Pid, which is never 0")
     }
 
-    /// True while it runs; a zombie does not.
+    /// Whether the process is running. A zombie does not count.
     pub(super) fn is_alive(&self) -> bool {
         let is_same_boot = boot().is_ok_and(|boot| boot == self.boot);
         is_same_boot
@@ -226,19 +226,20 @@ pub(super) struct Stat {
     pub(super) parent: i32,
     pub(super) is_dead: bool,
     start: u64,
-    /// Clock ticks of its own, and of the children that it has waited for.
+    /// CPU time in clock ticks: of the process itself, and of its reaped children.
     pub(super) cpu_ticks: [u64; 2],
     pub(super) resident_pages: u64,
 }
 
 impl Stat {
-    /// Reads it for one process.
+    /// Reads the status of one process.
     pub(super) fn read(pid: Pid) -> io::Result<Self> {
         let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()))?;
-        Self::parse(&text).ok_or_else(|| io::Error::other("/proc/PID/stat in a form not known"))
+        Self::parse(&text)
+            .ok_or_else(|| io::Error::other("/proc/PID/stat has an unexpected format"))
     }
 
-    /// Of every process.
+    /// Reads the status of every process.
     pub(super) fn all() -> impl Iterator<Item = (Pid, Self)> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids =
@@ -270,7 +271,7 @@ impl Stat {
     }
 }
 
-/// A lock that a shim holds while it lives: there is one shim for one process.
+/// Takes the lock that a shim holds until it exits, so that a container never has two shims.
 pub(super) fn lock(files: &Files) -> io::Result<File> {
     let file = File::create(files.path("lock"))?;
     file.try_lock()?;
@@ -299,7 +300,7 @@ mod tests {
         std::thread::scope(|scope| {
             let shim = scope.spawn(|| (0..200).try_for_each(|_| files.write_exit(&exit)));
             while !shim.is_finished() {
-                clear_words(home.path(), std::slice::from_ref(&files)).unwrap();
+                remove_orphaned_records(home.path(), std::slice::from_ref(&files)).unwrap();
             }
             shim.join().unwrap().unwrap();
         });
@@ -308,17 +309,17 @@ mod tests {
 
     #[test]
     fn a_process_is_known_again_and_not_mistaken() {
-        let own = ProcessMark::of(rustix::process::getpid()).unwrap();
+        let own = ProcessIdentity::of(rustix::process::getpid()).unwrap();
         assert!(own.is_alive());
         assert!(
-            !ProcessMark {
+            !ProcessIdentity {
                 start: own.start + 1,
                 ..own.clone()
             }
             .is_alive()
         );
         assert!(
-            !ProcessMark {
+            !ProcessIdentity {
                 boot: "another".to_owned(),
                 ..own
             }

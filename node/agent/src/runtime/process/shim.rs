@@ -1,9 +1,10 @@
-//! The shim: a small process between the agent and a task's process. It outlives the agent, passes signals on, ends whatever its
-//! process left behind, and writes down how it ended. It is this executable run as `process-shim`.
+//! The shim: a small supervisor between the agent and a task's process. It outlives the agent, forwards signals, kills leftover
+//! descendants and records the exit. It is this executable, run as `process-shim` in one of four roles:
 //!
-//! `process-shim run HOME ID` is the shim; `process-shim exec HOME ID CGROUP...` is its child, which enters the cgroups, leads a
-//! session of its own and becomes the task's process. `process-shim check HOME ID CGROUP...` is one too, and becomes a run of its
-//! health check. `process-shim command HOME ID CGROUP...` is the agent's child, and becomes the command of an exec session.
+//! - `run HOME ID` is the shim itself.
+//! - `exec HOME ID CGROUP...` is the shim's child. It joins the cgroups, starts a session and executes the task's command.
+//! - `check HOME ID CGROUP...` is also the shim's child, and executes the health check.
+//! - `command HOME ID CGROUP...` is the agent's child, and executes the command of an exec session.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -28,41 +29,41 @@ use super::cgroup::Group;
 use super::check::run_health_checks;
 use super::launch;
 use super::logs::RotatingFile;
-use super::record::{self, Files, ProcessMark, ShimRecord, Stat};
+use super::record::{self, Files, ProcessIdentity, ShimRecord, Stat};
 use crate::clock;
 use crate::runtime::{ContainerSpec, Exit, OUT_OF_MEMORY, StartError};
 
-/// The word that makes this executable a shim: what follows it is for [`shim_main`].
+/// The subcommand that runs this executable as a shim. The remaining arguments go to [`shim_main`].
 pub const PROCESS_SHIM: &str = "process-shim";
-/// What a shim says on its standard output once its process runs; anything else is the reason why it does not.
+/// The line that a shim prints once its process runs. Any other line is an error message.
 pub(super) const STARTED: &str = "started";
-/// The role of a run of a health check.
+/// The role that executes a health check.
 pub(super) const CHECK: &str = "check";
-/// The role of an exec session's command, and the variable that holds its words as JSON.
+/// The role that executes an exec session's command. `COMMAND_VARIABLE` holds the arguments as JSON.
 pub(super) const COMMAND: &str = "command";
 pub(super) const COMMAND_VARIABLE: &str = "QUORATE_COMMAND";
 /// The file in which a process that could not be started leaves the reason.
 const START_ERROR: &str = "start-error";
-/// What a shell exits with when there is nothing to run.
+/// The shell's exit code for a command that was not found.
 const NOT_FOUND: u8 = 127;
-/// The words were not those an agent would say.
+/// The exit code for invalid arguments.
 const USAGE: u8 = 64;
-/// A child becomes the task's process within milliseconds. One that a disk holds up for longer is started all the same.
-const BECOMES: Duration = Duration::from_secs(5);
-/// Pause between two looks at that.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
-/// Killed processes are looked for again after this, until there are none.
+/// How long to wait for the child's `exec`, which normally takes milliseconds. A child that a slow disk delays further counts as started.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(5);
+/// The poll interval while waiting for the child's `exec`.
+const EXEC_POLL: Duration = Duration::from_millis(1);
+/// The pause between rounds of killing leftover processes.
 const SWEEP_AGAIN: Duration = Duration::from_millis(10);
-/// More rounds than this are needed only by a process the kernel itself cannot end.
+/// The maximum number of kill rounds. Only a process that the kernel cannot kill survives them.
 const SWEEP_ROUNDS: u32 = 500;
 
-/// After the sweep the pipes are closed, unless a process passed them on to a stranger.
+/// How long to wait for the output pipes to close. They stay open only if they were passed to an unrelated process.
 const DRAIN_WAIT: Duration = Duration::from_secs(2);
 
-/// The entry of `process-shim`: `args` are the words after it. The binary must call this before it starts a runtime or threads.
+/// The entry point of `process-shim`, with the arguments after the subcommand. Call this before starting a runtime or threads.
 pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let words: Vec<OsString> = args.into_iter().collect();
-    let [role, home, id, cgroups @ ..] = words.as_slice() else {
+    let argv: Vec<OsString> = args.into_iter().collect();
+    let [role, home, id, cgroups @ ..] = argv.as_slice() else {
         return ExitCode::from(USAGE);
     };
     let Some(id) = id.to_str() else {
@@ -71,17 +72,17 @@ pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let files = Files::named(Path::new(home), id);
     match role.to_str() {
         Some("run") => run(&files),
-        Some("exec") => become_process(&files, cgroups),
-        Some(CHECK) => become_check(&files, cgroups),
-        Some(COMMAND) => become_command(&files, cgroups),
+        Some("exec") => exec_process(&files, cgroups),
+        Some(CHECK) => exec_check(&files, cgroups),
+        Some(COMMAND) => exec_command(&files, cgroups),
         _ => ExitCode::from(USAGE),
     }
 }
 
 fn run(files: &Files) -> ExitCode {
-    // Fails only for the leader of a group, which is then no child of the agent's group either.
+    // This fails only for a process group leader, which is already outside the agent's group.
     let _ = setsid();
-    // Whatever its process abandons becomes a child of the shim, and can be found and waited for.
+    // Orphaned descendants become children of the shim, so that it can find and reap them.
     let _ = set_child_subreaper(Some(getpid()));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -90,14 +91,14 @@ fn run(files: &Files) -> ExitCode {
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&error.to_string());
+            print_line(&error.to_string());
             ExitCode::FAILURE
         }
     }
 }
 
-/// The agent may be gone, and with it the reader.
-fn say(line: &str) {
+/// Prints a line for the agent. Errors are ignored, because the agent may have exited.
+fn print_line(line: &str) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}");
     let _ = out.flush();
@@ -107,15 +108,15 @@ async fn supervise(files: &Files) -> io::Result<()> {
     let _lock = match record::lock(files) {
         Ok(lock) => lock,
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-            // An agent that died while it started this has come back; the first shim goes on.
-            say(STARTED);
+            // A restarted agent has repeated the start. The first shim is still running the process.
+            print_line(STARTED);
             return Ok(());
         }
         Err(error) => return Err(error),
     };
     let spec = files
         .spec()?
-        .ok_or_else(|| io::Error::other("there is nothing to run"))?;
+        .ok_or_else(|| io::Error::other("the container's spec.json is missing"))?;
     let signals = Signals::listen()?;
     let (group, started_ms) = (Group::of_container(files.id(), &spec), clock::wall_ms());
     let mut copying = JoinSet::new();
@@ -158,22 +159,22 @@ fn start(files: &Files, group: &Group, copying: &mut JoinSet<()>) -> io::Result<
     let pid = pid(&child)?;
     let cgroups = group.directories().to_vec();
     files.write_shim(&ShimRecord {
-        shim: ProcessMark::of(getpid())?,
-        process: ProcessMark::of(pid)?,
+        shim: ProcessIdentity::of(getpid())?,
+        process: ProcessIdentity::of(pid)?,
         cgroups,
     })?;
     Ok(child)
 }
 
-/// The number of a child that was not waited for.
+/// The pid of a child that has not been reaped.
 pub(super) fn pid(child: &Child) -> io::Result<Pid> {
     let number = child.id().and_then(|id| i32::try_from(id).ok());
     number
         .and_then(Pid::from_raw)
-        .ok_or_else(|| io::Error::other("a child that was not waited for has a number"))
+        .ok_or_else(|| io::Error::other("the child process has already been reaped"))
 }
 
-/// What the agent, and the kernel, say to a shim. Listened to before anyone can know of it, since an unheard signal kills.
+/// The signals that a shim handles. The handlers are installed before the shim's pid is published, because an unhandled signal kills it.
 struct Signals {
     stop: UnixSignal,
     kill: UnixSignal,
@@ -190,7 +191,7 @@ impl Signals {
     }
 }
 
-/// Waits for the process, and meanwhile checks how well it is and does what the agent's signals ask for.
+/// Waits for the process to exit. Meanwhile, runs its health checks and forwards the agent's signals.
 async fn guard(
     mut child: Child,
     mut signals: Signals,
@@ -201,12 +202,12 @@ async fn guard(
     let leader = pid(&child)?;
     let mut checking = std::pin::pin!(checking);
     let mut is_stopping = false;
-    let _ = timeout(BECOMES, become_task(leader)).await;
-    say(STARTED);
+    let _ = timeout(EXEC_TIMEOUT, wait_for_exec(leader)).await;
+    print_line(STARTED);
     loop {
         tokio::select! {
             status = child.wait() => return status,
-            // What is told to stop need not be well any more.
+            // Health checks end once the container is stopping.
             never = &mut checking, if !is_stopping => match never {},
             _ = signals.stop.recv() => {
                 is_stopping = true;
@@ -221,27 +222,27 @@ async fn guard(
     }
 }
 
-/// Waits until a child is no shim any more, but the task's process, or none.
-async fn become_task(child: Pid) {
-    let words = format!("/proc/{child}/cmdline");
+/// Waits until the child has executed the task's command or has exited.
+async fn wait_for_exec(child: Pid) {
+    let argv = format!("/proc/{child}/cmdline");
     let is_shim = || {
-        let words = fs::read(&words).unwrap_or_default();
-        words.split(|byte| *byte == 0).nth(1) == Some(PROCESS_SHIM.as_bytes())
+        let argv = fs::read(&argv).unwrap_or_default();
+        argv.split(|byte| *byte == 0).nth(1) == Some(PROCESS_SHIM.as_bytes())
     };
     while is_shim() {
-        sleep(LOOK_AGAIN).await;
+        sleep(EXEC_POLL).await;
     }
 }
 
-/// The group of which the process is the leader; just after its start it leads none yet.
+/// Signals the process group of `leader`, or only `leader` if it has not created its group yet.
 pub(super) fn signal_all(leader: Pid, signal: Signal) {
     if kill_process_group(leader, signal).is_err() {
-        // Not there any more: then its end is about to be seen.
+        // A failure means that the process has exited, which the caller will soon see.
         let _ = kill_process(leader, signal);
     }
 }
 
-/// A container ends with its first process: ends all that are left, wherever they went.
+/// Kills all remaining descendants, because a container ends when its main process exits.
 async fn sweep(group: &Group) {
     for _ in 0..SWEEP_ROUNDS {
         let left = children();
@@ -257,7 +258,7 @@ async fn sweep(group: &Group) {
     }
 }
 
-/// Waits for abandoned processes that have ended; not for `except`, whose status is wanted elsewhere.
+/// Reaps exited orphans. Skips `except`, whose exit statuses are collected elsewhere.
 fn reap(except: &[Option<Pid>]) {
     let is_abandoned = |pid: &Pid| !except.contains(&Some(*pid));
     for pid in children().into_iter().filter(is_abandoned) {
@@ -285,7 +286,7 @@ fn exit(files: &Files, status: ExitStatus, group: &Group) -> Exit {
             last_output: String::new(),
         };
     }
-    // A shell's way to tell a signal.
+    // Like a shell, report death by a signal as 128 plus the signal number.
     let code = status
         .code()
         .or_else(|| status.signal().map(|signal| 128 + signal));
@@ -306,47 +307,47 @@ fn exit(files: &Files, status: ExitStatus, group: &Group) -> Exit {
     }
 }
 
-fn become_process(files: &Files, cgroups: &[OsString]) -> ExitCode {
+fn exec_process(files: &Files, cgroups: &[OsString]) -> ExitCode {
     let reason = match prepare(files, cgroups) {
         Ok(spec) => launch::exec(&spec, &files.path("work")),
-        Err(error) => format!("prepare the process: {error}"),
+        Err(error) => format!("cannot prepare the process: {error}"),
     };
-    // Without this file the agent sees an exit with 127, which tells nearly as much.
+    // If this write fails, the agent still sees exit code 127.
     let _ = fs::write(files.path(START_ERROR), reason);
     ExitCode::from(NOT_FOUND)
 }
 
-fn become_check(files: &Files, cgroups: &[OsString]) -> ExitCode {
+fn exec_check(files: &Files, cgroups: &[OsString]) -> ExitCode {
     let reason = match prepare(files, cgroups) {
         Ok(spec) => match &spec.health_check {
-            Some(check) => launch::exec_beside(&spec, check.words(), &files.path("work")),
-            None => "there is nothing to check".to_owned(),
+            Some(check) => launch::exec_beside(&spec, check.argv(), &files.path("work")),
+            None => "the container has no health check".to_owned(),
         },
-        Err(error) => format!("prepare the health check: {error}"),
+        Err(error) => format!("cannot prepare the health check: {error}"),
     };
-    say(&reason);
+    print_line(&reason);
     ExitCode::from(NOT_FOUND)
 }
 
-fn become_command(files: &Files, cgroups: &[OsString]) -> ExitCode {
-    let words = std::env::var(COMMAND_VARIABLE)
+fn exec_command(files: &Files, cgroups: &[OsString]) -> ExitCode {
+    let argv = std::env::var(COMMAND_VARIABLE)
         .ok()
         .and_then(|json| serde_json::from_str::<Vec<String>>(&json).ok());
     let reason = match (
         prepare(files, cgroups),
-        words.filter(|words| !words.is_empty()),
+        argv.filter(|argv| !argv.is_empty()),
     ) {
-        (Ok(mut spec), Some(words)) => {
-            // It fails unless standard input is a terminal.
+        (Ok(mut spec), Some(argv)) => {
+            // The call fails unless standard input is a terminal.
             if rustix::process::ioctl_tiocsctty(io::stdin()).is_ok() {
                 spec.environment
                     .entry("TERM".to_owned())
                     .or_insert_with(|| "xterm".to_owned());
             }
-            launch::exec_beside(&spec, words, &files.path("work"))
+            launch::exec_beside(&spec, argv, &files.path("work"))
         }
         (Ok(_), None) => return ExitCode::from(USAGE),
-        (Err(error), _) => format!("prepare the command: {error}"),
+        (Err(error), _) => format!("cannot prepare the command: {error}"),
     };
     let _ = writeln!(io::stderr(), "{reason}");
     ExitCode::from(NOT_FOUND)
@@ -355,7 +356,7 @@ fn become_command(files: &Files, cgroups: &[OsString]) -> ExitCode {
 fn prepare(files: &Files, cgroups: &[OsString]) -> io::Result<ContainerSpec> {
     let mut spec = files
         .spec()?
-        .ok_or_else(|| io::Error::other("there is nothing to run"))?;
+        .ok_or_else(|| io::Error::other("the container's spec.json is missing"))?;
     launch::restore_resolved(&mut spec);
     setsid()?;
     Group::from_directories(cgroups.iter().map(PathBuf::from).collect()).enter()?;

@@ -1,4 +1,4 @@
-//! The timing of one session: its heartbeats, the measured round trip, and the limits of silence that follow from it.
+//! The timing of one session: the heartbeat interval, the measured round-trip time, and the timeouts derived from them.
 
 use std::time::Duration;
 
@@ -7,33 +7,33 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::{HEARTBEAT, SILENCE, millis_or};
 
-/// A longer delay is an outage, and extends no limit further.
+/// The cap on the measured round-trip time. A longer delay is an outage, and must not extend the timeouts.
 pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_secs(6);
-/// The longest round trip counts for one to two of these periods.
+/// The length of a measurement window. The longest round trip of the current and the previous window is used.
 const WINDOW: Duration = Duration::from_secs(30);
 /// How late the answer to a heartbeat may be on a LAN before the agent looks for another node.
 const LATE: Duration = Duration::from_millis(400);
 
-pub(super) struct Line {
+pub(super) struct SessionTiming {
     pub(super) began: Instant,
     pub(super) beat: Interval,
-    /// As the node has set it.
+    /// How long the node may be silent before the agent leaves it. The node sets this value.
     pub(super) silence: Duration,
-    pub(super) heard_at: Instant,
+    pub(super) received_at: Instant,
     /// The longest round trips of the previous and of the present window.
     longest: [Duration; 2],
     window_ends_at: Instant,
 }
 
-impl Line {
-    /// The estimate `round_trip` counts until the first heartbeat is answered.
+impl SessionTiming {
+    /// Starts the timers. The estimate `round_trip` is used until the first heartbeat response.
     pub(super) fn new(welcome: &wire::Welcome, round_trip: Duration) -> Self {
         let now = Instant::now();
         Self {
             began: now,
             beat: ticks(millis_or(welcome.heartbeat_ms, HEARTBEAT)),
             silence: millis_or(welcome.silence_ms, SILENCE),
-            heard_at: now,
+            received_at: now,
             longest: [round_trip, Duration::ZERO],
             window_ends_at: now,
         }
@@ -43,23 +43,25 @@ impl Line {
         self.longest[0].max(self.longest[1])
     }
 
-    /// How long an answer has been missing. It tells the node that the line has just become slow.
+    /// How long a response is overdue. Heartbeats report this, so that the node learns at once that the link has become slow.
     pub(super) fn overdue(&self) -> Duration {
-        self.heard_at.elapsed().saturating_sub(self.beat.period())
+        self.received_at
+            .elapsed()
+            .saturating_sub(self.beat.period())
     }
 
     /// When the agent begins to look for another node.
     pub(super) fn quiet_at(&self) -> Instant {
-        self.heard_at + self.beat.period() + LATE.max(self.round_trip())
+        self.received_at + self.beat.period() + LATE.max(self.round_trip())
     }
 
     /// When the agent also leaves a node that still accepts connections.
     pub(super) fn silent_at(&self) -> Instant {
-        self.heard_at + self.silence + 4 * self.round_trip()
+        self.received_at + self.silence + 4 * self.round_trip()
     }
 
-    /// Takes the answer to a heartbeat, and returns when that heartbeat was sent.
-    pub(super) fn take_reply(&mut self, reply: &wire::Heartbeat) -> Instant {
+    /// Records a heartbeat response, and returns when that heartbeat was sent.
+    pub(super) fn record_reply(&mut self, reply: &wire::Heartbeat) -> Instant {
         let now = Instant::now();
         let took = (now - self.began).saturating_sub(Duration::from_millis(reply.sent_ms));
         if now >= self.window_ends_at {
