@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::installed::{ADDRESSES, IMAGES, set_up_steps};
+use super::installed::{ADDRESSES, IMAGES, SHORTHANDS, steps_around_doctor};
 use crate::machines::{Machines, Shell};
 
 /// Counts the web tasks that read their metadata.
@@ -20,7 +20,7 @@ struct Firewall {
     enable: &'static str,
     /// Closes the machine to its `awsvpc` tasks, and its balancers to others.
     close: &'static str,
-    /// Opens that again with what the package ships, as the production page does.
+    /// Opens that again with what the package ships, as the installation reference does.
     shipped: &'static str,
 }
 
@@ -66,15 +66,20 @@ fn follow_the_page_behind(firewall: &Firewall) {
             firewall.enable
         ));
     }
-    let steps = set_up_steps();
-    shell.follow(&steps[0]);
+    let (install, set_up) = steps_around_doctor();
+    for step in &install {
+        shell.follow(step);
+    }
     for machine in ADDRESSES {
         let (fixes, fails) = doctor(&mut shell, machine);
         assert!(fails, "{fixes:?}");
         shell.run(&format!("ssh root@{machine} '{}'", fixes.join(" && ")));
         assert_eq!(doctor(&mut shell, machine), (Vec::new(), false));
     }
-    steps[1..].iter().for_each(|step| shell.follow(step));
+    for step in &set_up {
+        shell.follow(step);
+    }
+    shell.run(SHORTHANDS);
     assert_eq!(shell.run(READ_METADATA), "2\n");
     shell.run("quorate network check");
     assert_eq!(doctor(&mut shell, "10.0.0.2"), (Vec::new(), false));

@@ -6,6 +6,11 @@ use std::path::Path;
 use crate::machines::{Machines, Shell, Step, steps};
 
 pub(super) const ADDRESSES: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+/// Defines `$machines`, and a `quorate` function that runs the CLI on the first node as the administrator.
+pub(super) const SHORTHANDS: &str = r#"
+machines="10.0.0.1 10.0.0.2 10.0.0.3"
+quorate() { ssh root@10.0.0.1 ". /var/lib/quorate/server/first-access-key && quorate $*"; }
+"#;
 /// There is no registry, so the example's images are made of Debian's programs.
 pub(super) const IMAGES: &str = r#"
 mkdir -p busybox/bin redis/data
@@ -49,15 +54,33 @@ for page in $(find . -name '*.md'); do
     for link in $(grep -oP '\]\(\K[^):#]+(?=[#)])' $page); do [ -e $(dirname $page)/$link ] || echo $page $link; done
 done"#;
 
-/// The steps of the page after the package is built.
-pub(super) fn set_up_steps() -> Vec<Step> {
+/// Returns the installation guide's steps before `quorate doctor`, and its steps after that command.
+/// The build step is left out, because the tests package a binary that is already built.
+pub(super) fn steps_around_doctor() -> (Vec<Step>, Vec<Step>) {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/installation.md");
     let page = fs::read_to_string(page).expect("the page is there");
-    let steps = Vec::from_iter(steps(&page).into_iter().filter(|step| {
-        step.section == "Set up three nodes" && !step.commands.starts_with("deploy/package")
-    }));
-    assert!(steps.len() >= 4, "the page has the section");
-    steps
+    let mut before = steps(&page);
+    before.retain(|step| !step.commands.contains("deploy/package"));
+    let doctor = before
+        .iter()
+        .position(|step| step.commands.contains("quorate doctor"))
+        .expect("the guide runs `quorate doctor`");
+    let after = before.split_off(doctor + 1);
+    before.truncate(doctor);
+    (before, after)
+}
+
+/// Follows the installation guide, and checks that a joined node has inherited the account and the region.
+fn follow_the_guide(shell: &mut Shell) {
+    let (install, set_up) = steps_around_doctor();
+    for step in install.iter().chain(&set_up) {
+        shell.follow(step);
+    }
+    shell.run(SHORTHANDS);
+    let settings = shell.run("ssh root@10.0.0.2 cat /etc/quorate/node.toml | grep -v '^#'");
+    for inherited in ["123456789012", "eu-west-1"] {
+        assert!(settings.contains(inherited), "{settings}");
+    }
 }
 
 /// Debian's database of packages is not RPM's, so the dependencies are only read.
@@ -96,7 +119,7 @@ fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
         );
     }
     check_rpm_and_glibc(&mut shell);
-    set_up_steps().iter().for_each(|step| shell.follow(step));
+    follow_the_guide(&mut shell);
     assert!(
         shell
             .run("quorate up /usr/share/quorate/compose.yaml")
