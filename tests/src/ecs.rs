@@ -1,4 +1,4 @@
-//! The ECS calls that stories are made of, over the public API, with answers as JSON.
+//! Helpers for the ECS calls that tests commonly make. They use the public API and return JSON.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use tokio::time::Instant;
 /// The cluster that agents join unless told otherwise.
 pub const CLUSTER: &str = "default";
 
-/// The image of the tests. The process runtime takes no notice of it.
+/// The test image. The process runtime ignores it.
 pub const IMAGE: &str = "quorate-test/busybox";
 
-/// The time in which tasks become what they should on a machine that is busy with other tests.
+/// The timeout for tasks to reach a status, allowing for a machine that is busy with other tests.
 pub const TASK_LIMIT: Duration = Duration::from_secs(60);
 
-/// A caller of the API who expects success; what fails, fails the test.
+/// An API client that panics when a call fails.
 #[derive(Clone)]
 pub struct Ecs {
     client: Client,
 }
 
 impl Ecs {
-    /// A caller by this client.
+    /// Wraps `client`.
     #[must_use]
     pub fn new(client: Client) -> Self {
         Self { client }
@@ -37,7 +37,7 @@ impl Ecs {
     /// Calls an operation that must succeed.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the call fails.
     pub async fn call(&self, operation: &str, body: Value) -> Value {
         self.client
             .call(operation, body)
@@ -45,8 +45,7 @@ impl Ecs {
             .unwrap_or_else(|error| panic!("{operation}: {error:?}"))
     }
 
-    /// Calls an operation that may be carried out twice, again and again until it succeeds: the node that is asked may
-    /// have died with the connection.
+    /// Retries an idempotent operation until it succeeds, because the node may die during the call.
     ///
     /// # Panics
     /// If it is refused, or does not succeed in time.
@@ -112,7 +111,7 @@ impl Ecs {
     /// Waits until these tasks run, and gives their descriptions.
     ///
     /// # Panics
-    /// If one stops instead, or the time is over.
+    /// If a task stops instead, or the wait times out.
     pub async fn running(&self, tasks: &[String]) -> Vec<Value> {
         self.wait(tasks, TaskStatus::Running).await
     }
@@ -120,7 +119,7 @@ impl Ecs {
     /// Waits until these tasks are stopped, and gives their descriptions.
     ///
     /// # Panics
-    /// If the time is over.
+    /// If the wait times out.
     pub async fn stopped(&self, tasks: &[String]) -> Vec<Value> {
         self.wait(tasks, TaskStatus::Stopped).await
     }
@@ -128,7 +127,7 @@ impl Ecs {
     /// Asks for tasks to stop and waits until they are stopped.
     ///
     /// # Panics
-    /// If a call is refused, or the time is over.
+    /// If a call is rejected, or the wait times out.
     pub async fn stop(&self, tasks: &[String]) -> Vec<Value> {
         for task in tasks {
             self.call_safely("StopTask", json!({"cluster": CLUSTER, "task": task}))
@@ -137,7 +136,7 @@ impl Ecs {
         self.stopped(tasks).await
     }
 
-    /// Every task of the cluster that is to run.
+    /// Returns the ARNs of all tasks whose desired status is RUNNING.
     ///
     /// # Panics
     /// If the list fails.
@@ -164,7 +163,7 @@ impl Ecs {
         described["services"][0].take()
     }
 
-    /// Descriptions of every task of a service that is to run.
+    /// Describes the service's tasks whose desired status is RUNNING.
     ///
     /// # Panics
     /// If a call fails.

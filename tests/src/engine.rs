@@ -1,4 +1,4 @@
-//! A Docker engine of a test's own, with the test image. It ends with this value.
+//! Runs a private Docker engine for one test, with the test image loaded.
 
 use std::fs::File;
 use std::process::{Child, Command};
@@ -10,17 +10,18 @@ use crate::ecs::{IMAGE, TASK_LIMIT};
 use crate::harness::eventually;
 use crate::tools::run;
 
-/// See the module.
+/// A private `dockerd` process, which is stopped on drop.
 #[derive(Debug)]
 pub struct Engine {
     folder: TempDir,
-    /// The words before and after `dockerd`.
+    /// The launcher command before `dockerd`, and the flags after it.
     words: (String, String),
     process: Option<Child>,
 }
 
 impl Engine {
-    /// `launcher` is the command that puts it into a network namespace; without one, the test must be in a new namespace itself.
+    /// Starts an engine. `launcher` is a command prefix that enters a network namespace. If it is empty, the test must already be
+    /// in a new namespace.
     ///
     /// # Panics
     /// If it does not start.
@@ -45,13 +46,13 @@ impl Engine {
         engine
     }
 
-    /// Its URL.
+    /// Returns the engine's URL, for `docker --host`.
     #[must_use]
     pub fn host(&self) -> String {
         format!("unix://{}/docker.sock", self.folder.path().display())
     }
 
-    /// Starts it again after [`Self::stop`].
+    /// Restarts the engine after [`Self::stop`].
     ///
     /// # Panics
     /// If it does not answer in time.
@@ -92,7 +93,7 @@ impl Engine {
         .await;
     }
 
-    /// Ends it by SIGTERM.
+    /// Stops the engine with SIGTERM.
     pub fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = kill_process(Pid::from_child(&process), Signal::TERM);
@@ -116,10 +117,10 @@ impl Drop for Engine {
     }
 }
 
-/// Refuses to go on unless the calling thread is in a network namespace that has only loopback.
+/// Asserts that the calling thread's network namespace has only a loopback interface.
 ///
 /// # Panics
-/// If it is not.
+/// If the namespace has another interface.
 pub fn assert_isolated() {
     let links = run("ip", &["-brief", "link"]);
     assert!(

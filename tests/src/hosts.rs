@@ -18,10 +18,11 @@ pub const PORT: u16 = 8080;
 pub const SERVER: &str =
     "echo hello >/tmp/index.html; trap 'exit 0' TERM; httpd -f -p 8080 -h /tmp & wait";
 
-/// See the module. The calling thread moves to the clients' machine.
+/// A cluster with a network namespace ("machine") and a Docker engine for each agent. Starting it moves the calling thread into
+/// the clients' namespace.
 #[derive(Debug)]
 pub struct Hosts {
-    /// By agent. They end before their machines.
+    /// The engines by agent name. Declared first, so that they stop before their machines are removed.
     engines: BTreeMap<String, Engine>,
     /// Agent `aN` is in the Nth of the zones `zone-a`, `zone-b` and `zone-c`.
     pub cluster: TestCluster,
@@ -30,7 +31,7 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// The machines do not forward before their engines start, so Docker sets the policy DROP.
+    /// Starts the cluster. IP forwarding is off when the engines start, so Docker sets the forwarding policy to DROP.
     ///
     /// # Panics
     /// If anything does not start.
@@ -136,7 +137,7 @@ impl Hosts {
             .await;
     }
 
-    /// The members of RunTask or CreateService that put a definition on an agent. `group` is a key of [`Self::ids`], for `awsvpc`.
+    /// Returns the RunTask or CreateService fields that place a task on `agent`. For `awsvpc`, `group` is a key of [`Self::ids`].
     #[must_use]
     pub fn launch(&self, family: &str, agent: &str, group: Option<&str>) -> Value {
         let rule = format!(

@@ -1,5 +1,7 @@
-//! What the integration tests and the benchmarks share: a cluster that ends with its test, patience with a deadline,
-//! and the few ECS calls that every story begins with. The promises themselves are in `tests/it`.
+//! Shared code for the integration tests (in `tests/it`), the benchmarks and the soak test.
+//!
+//! Start with `harness`, which runs a cluster for one test and polls conditions with a timeout. `ecs` wraps the common ECS calls.
+//! A *member* of a test cluster is a node or an agent. A *story* is an end-to-end test scenario.
 
 pub mod bench;
 pub mod ecs;

@@ -1,5 +1,5 @@
-//! Requests that no client of ours would send: each part is the story's to spoil, before or after it is signed. The
-//! signature is made by AWS's own crate, the bytes go out by hand.
+//! Builds malformed requests for tests. A test can corrupt any part of a request, before or after signing. AWS's own crate
+//! computes the signature, and the bytes are written directly to a socket.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -11,13 +11,13 @@ use aws_sigv4::sign::v4;
 use quorate_chaos::cluster::{Cluster, REGION};
 use serde_json::Value;
 
-/// A refusal takes milliseconds.
+/// The response timeout. A rejection normally takes milliseconds.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
-/// A request in parts.
+/// An HTTP request whose parts a test can modify.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Where it goes.
+    /// The server's address.
     pub address: String,
     /// Its method.
     pub method: String,
@@ -29,7 +29,7 @@ pub struct Request {
     pub region: String,
     /// The service it is signed for.
     pub service: &'static str,
-    /// When it says it was signed.
+    /// The timestamp of the signature.
     pub time: SystemTime,
     /// Headers that are signed, besides `host` and `x-amz-date`.
     pub headers: Vec<(String, String)>,
@@ -37,7 +37,7 @@ pub struct Request {
     pub body: Vec<u8>,
 }
 
-/// What came back.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The HTTP status.
@@ -81,7 +81,7 @@ impl Request {
         }
     }
 
-    /// Sends it as it is.
+    /// Signs and sends the request.
     ///
     /// # Panics
     /// If no HTTP answer comes.
@@ -90,7 +90,7 @@ impl Request {
         self.send_spoiled(|_, _| {})
     }
 
-    /// Signs it, lets the story spoil headers and body, and sends what is left.
+    /// Signs the request, lets the test corrupt its headers and body, and sends the result.
     ///
     /// # Panics
     /// If no HTTP answer comes: every request, however bad, is answered.
@@ -106,7 +106,7 @@ impl Request {
             .unwrap_or_else(|error| panic!("no answer: {error}"))
     }
 
-    /// All that goes out on a connection, signed now: for stories that send it by themselves.
+    /// Returns the request's bytes, signed now, for tests that manage the connection themselves.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
         let mut bytes = self.head(&self.signed(), self.body.len()).into_bytes();
@@ -114,7 +114,7 @@ impl Request {
         bytes
     }
 
-    /// A request up to its body.
+    /// Formats the request line and headers.
     fn head(&self, headers: &[(String, String)], body_bytes: usize) -> String {
         let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.uri);
         for (name, value) in headers {
@@ -160,7 +160,7 @@ impl Request {
 }
 
 impl Answer {
-    /// The answer that came as these bytes, if it has a head.
+    /// Parses an HTTP response. Returns `None` if the status line and headers are incomplete.
     #[must_use]
     pub fn parse(answer: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(answer);
@@ -177,10 +177,10 @@ impl Answer {
         })
     }
 
-    /// Name and message of the exception it is, without the name's namespace.
+    /// Returns the exception's name, without its namespace, and its message.
     ///
     /// # Panics
-    /// If it is none, or lacks what every answer has.
+    /// If the response is not an exception, or lacks a required header.
     #[must_use]
     pub fn exception(&self) -> (String, String) {
         let body: Value =

@@ -1,5 +1,5 @@
-//! Programs that tests use as people do: the aws CLI, Python with boto3, docker, curl, and our own operator commands. Each is
-//! found or the test fails.
+//! Wrappers for the programs that tests run: the aws CLI, Python with boto3, docker, curl and the `quorate` CLI. A test fails if
+//! a program is missing.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::ecs::Ecs;
 use crate::harness::quorate_binary;
 
-/// The aws CLI, as a user of one node.
+/// The aws CLI, configured to call one node.
 #[derive(Debug)]
 pub struct Aws {
     program: PathBuf,
@@ -21,7 +21,7 @@ pub struct Aws {
 }
 
 impl Aws {
-    /// A user who calls this node.
+    /// Configures the aws CLI to call `node`.
     ///
     /// # Panics
     /// If the aws CLI is not there, or the member is no node.
@@ -30,7 +30,7 @@ impl Aws {
         Self::of(environment(cluster, node))
     }
 
-    /// A user of the aws CLI's first version, told by the environment whom to call.
+    /// Uses aws CLI version 1, with the endpoint from `environment`.
     #[must_use]
     pub fn of(environment: Environment) -> Self {
         Self {
@@ -40,7 +40,7 @@ impl Aws {
         }
     }
 
-    /// A user of the aws CLI's second version. Debian's takes an endpoint as an argument and in no other way.
+    /// Uses aws CLI version 2. Debian's build accepts an endpoint only as an argument.
     #[must_use]
     pub fn second(judge: &Judge) -> Self {
         Self {
@@ -81,7 +81,7 @@ impl Aws {
         }
     }
 
-    /// Runs `aws ecs ...`, which must fail, and gives what it says.
+    /// Runs `aws ecs ...`, which must fail, and returns its error message.
     ///
     /// # Panics
     /// If it succeeds.
@@ -111,14 +111,14 @@ impl Aws {
     }
 }
 
-/// The operator commands of `quorate`, as a user of a whole cluster.
+/// The `quorate` CLI, configured for a test cluster.
 #[derive(Debug)]
 pub struct Operator {
     environment: Environment,
 }
 
 impl Operator {
-    /// A user who may call any node.
+    /// Configures the CLI to call any node.
     ///
     /// # Panics
     /// If the cluster has no node.
@@ -129,7 +129,7 @@ impl Operator {
         let endpoints = cluster
             .living_nodes()
             .map(|(_, addresses)| format!("http://{}", addresses.api));
-        // The later of two values holds.
+        // This overrides the variable's earlier value.
         environment.push((
             "AWS_ENDPOINT_URL_ECS",
             endpoints.collect::<Vec<_>>().join(","),
@@ -137,7 +137,7 @@ impl Operator {
         Self { environment }
     }
 
-    /// The same user with these variables added or changed.
+    /// Returns a copy with these environment variables added or changed.
     #[must_use]
     pub fn with(&self, variables: Environment) -> Self {
         Self {
@@ -154,13 +154,13 @@ impl Operator {
         )
     }
 
-    /// The same, to be started.
+    /// Builds the command for a Python program in `tests/clients`, without starting it.
     #[must_use]
     pub fn python_command(&self, program: &str, arguments: &[&str]) -> Command {
         python_command(self.environment.clone(), program, arguments)
     }
 
-    /// `quorate ...`, to be started.
+    /// Builds a `quorate ...` command, without starting it.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(quorate_binary());
@@ -195,7 +195,7 @@ impl Operator {
     }
 }
 
-/// A Python program with boto3 that watches beside a test, as a user of one node, until it is told that it has seen enough.
+/// A boto3 program that observes one node in the background until [`Self::finish`] is called.
 #[derive(Debug)]
 pub struct Watcher {
     program: String,
@@ -203,7 +203,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Starts it.
+    /// Starts `program` against `node` in the background.
     ///
     /// # Panics
     /// If it cannot be started.
@@ -232,7 +232,7 @@ impl Watcher {
     }
 }
 
-/// Stands between clients and one node, and holds every answer against the AWS model of its operation.
+/// A proxy in front of one node that validates every response against the AWS API model.
 #[derive(Debug)]
 pub struct Judge {
     process: Child,
@@ -242,7 +242,7 @@ pub struct Judge {
 }
 
 impl Judge {
-    /// Starts one before this node.
+    /// Starts the proxy in front of `node`.
     ///
     /// # Panics
     /// If it cannot be started, or the member is no node.
@@ -267,13 +267,13 @@ impl Judge {
         }
     }
 
-    /// What points AWS tools at it.
+    /// Returns the environment variables that point AWS tools at the proxy.
     #[must_use]
     pub fn environment(&self) -> Environment {
         self.environment.clone()
     }
 
-    /// Calls to the node as tests make them.
+    /// Returns a client that calls the node through the proxy.
     ///
     /// # Panics
     /// Never: the environment has all that a client needs.
@@ -311,10 +311,10 @@ impl Judge {
             .unwrap_or_else(|error| panic!("{}: {error}", program.display()))
     }
 
-    /// Ends it, and gives how often it saw an answer to which operation.
+    /// Stops the proxy, and returns the number of responses for each operation.
     ///
     /// # Panics
-    /// If any answer was not as the model says, or there was none.
+    /// If a response violated the model, or the proxy saw no response.
     pub fn finish(mut self) -> Value {
         drop(self.process.stdin.take());
         let mut text = String::new();
@@ -340,7 +340,7 @@ impl Judge {
 
 impl Drop for Judge {
     fn drop(&mut self) {
-        // Its standard input ends with this value, and it with that.
+        // The proxy exits when its standard input closes.
         drop(self.process.stdin.take());
         let _ = self.process.wait();
     }
@@ -404,7 +404,7 @@ pub fn run(program: &str, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What points AWS tools at an endpoint, and keeps the user's own settings out.
+/// Environment variables that point AWS tools at an endpoint and override the user's own settings.
 pub type Environment = Vec<(&'static str, String)>;
 
 fn environment(cluster: &Cluster, node: &str) -> Environment {

@@ -9,7 +9,7 @@ use quorate_chaos::cluster::Runtime;
 use crate::harness::{TestCluster, quorate_binary};
 use crate::tools::Operator;
 
-/// Each line of the program's output is a request. Returns the text of its last, `done`.
+/// Runs `program`, and treats each line of its output as a request. Returns the text of the final request, `done`.
 ///
 /// # Errors
 /// If the program fails.

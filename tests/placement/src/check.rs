@@ -1,4 +1,4 @@
-//! Whether placements are right, by walking through all tasks: nothing is taken from the engine's sums or indexes.
+//! Verifies placements by scanning all tasks, without relying on the placement engine's totals or indexes.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use quorate_core::state::{Instance, Task};
 
 use crate::world::{DISK, World, ZONES};
 
-/// What is wrong: a reservation exceeded, a constraint broken, a group spread unevenly.
+/// Returns an error if an instance is oversubscribed, a constraint is violated, or a group is spread unevenly.
 pub(crate) fn placements(world: &World, rules: &Rules) -> Result<(), String> {
     let state = &world.state;
     let is_constrained = !rules.constraints.is_empty();
@@ -50,7 +50,7 @@ fn holds(instance: &Instance, tasks: &[&Task]) -> Result<(), String> {
     Ok(())
 }
 
-/// The skew of a group is the most less the fewest of its tasks, over instances that may have some; over zones, where it is spread so.
+/// Checks each group's skew: the difference between its highest and lowest task count on eligible instances, or in zones if `is_zoned`.
 fn skew(state: &State, is_zoned: bool) -> Result<(), String> {
     let mut by_group: BTreeMap<&str, BTreeMap<InstanceId, u64>> = BTreeMap::new();
     for task in state.tasks() {

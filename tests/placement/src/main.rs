@@ -1,7 +1,9 @@
-//! `tests/bench placement`: placements a second and memory, over the pure core: no cluster, no disk, no network.
+//! `tests/bench placement` measures the placement rate and memory use of the pure core, without a cluster, disk or network.
 //!
-//! A placement here is the decision and its being applied to the state, as SwarmKit's figure is its scheduler's decision and the
-//! write to its in-memory store; a second is one of work, on one core. Readers hold the state as it was while the next entry is applied, as they do in a node.
+//! A placement includes both the decision and applying it to the state, because SwarmKit's figure includes the write to its
+//! in-memory store. Time is CPU time on one core. As in a node, readers hold the previous state while an entry is applied.
+//!
+//! Start reading in `runs`.
 
 mod check;
 mod report;
@@ -14,7 +16,7 @@ use clap::Parser;
 
 use report::{Goal, Row};
 
-/// A node's allocator, for figures of a node.
+/// The allocator that nodes use, so that the results are representative.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -29,13 +31,13 @@ const SIZES: [usize; 3] = [1_000, 10_000, 100_000];
 #[derive(Debug, Parser)]
 #[command(name = "tests/bench placement")]
 struct Arguments {
-    /// One round of each: to see that it runs, not to quote
+    /// Run one round as a smoke test; the results are not reliable
     #[arg(long)]
     quick: bool,
     /// Print JSON in place of the table
     #[arg(long)]
     json: bool,
-    /// How many rounds of each; the median counts
+    /// Number of rounds for each measurement; the median is reported
     #[arg(long, value_name = "N", default_value_t = 3)]
     rounds: usize,
 }
@@ -69,7 +71,7 @@ fn main() -> ExitCode {
 }
 
 fn measure(rounds: usize) -> Result<Vec<Row>, runs::Failed> {
-    // First, while the process is small: later growth hides in memory that was freed before.
+    // Measure memory first. Later, reuse of freed memory would hide the growth.
     let mut rows = vec![runs::memory()?];
     for instances in SIZES {
         let world = world::World::new(instances);

@@ -1,11 +1,11 @@
-//! Figures beside SwarmKit's, which are stored, and the goals they have to meet.
+//! Compares the results with recorded SwarmKit results, and checks the goals.
 
 use serde::Serialize;
 
 use crate::runs::{Figure, Shape, TASKS};
 
 /// SwarmKit's placements a second at 1,000, 10,000 and 100,000 nodes, measured in November 2026 on a 2-core machine: its own
-/// scheduler, in memory, no consensus. Its program can not run here, so that these are stored; 0 where there is none.
+/// scheduler, in memory, without consensus. The values are recorded because SwarmKit cannot run here. 0 means not measured.
 const SWARMKIT: [(Shape, [f64; 3]); 4] = [
     (Shape::OneService, [13_000.0, 13_600.0, 11_900.0]),
     (Shape::Services, [12_400.0, 10_900.0, 2_850.0]),
@@ -23,7 +23,7 @@ pub(crate) struct Row {
     instances: usize,
     /// Placements a second, or MiB.
     ours: f64,
-    /// Decisions a second, without their being applied.
+    /// Decisions per second, excluding the time to apply them.
     deciding: Option<f64>,
     swarmkit_stored: Option<f64>,
     ratio: Option<f64>,

@@ -1,4 +1,4 @@
-//! What is measured: three shapes of wishes at each size, and the memory that running tasks take.
+//! Measures the placement rate of each workload at each cluster size, and the memory that running tasks use.
 
 use quorate_core::command::NewTask;
 use quorate_core::placement::{Constraint, Need, Rules, Strategy};
@@ -11,23 +11,23 @@ use crate::world::{DISK, World, need};
 
 /// Tasks placed in each run.
 pub(crate) const TASKS: usize = 10_000;
-/// Tasks of one service, where there are many.
+/// Tasks per service in the workloads with many services.
 const TASKS_PER_SERVICE: usize = 100;
-/// Tasks in one entry: a service's are started in portions, so that no entry is large.
+/// Tasks per log entry. A service's tasks start in batches to keep entries small.
 const TASKS_PER_ENTRY: usize = 100;
-/// Where memory is measured: so many instances, ten tasks on each.
+/// The number of instances in the memory measurement. Each runs ten tasks.
 const MEMORY_INSTANCES: usize = 10_000;
 const MEMORY_TASKS: usize = 100_000;
 
-/// Why there is no figure.
+/// The reason why a measurement failed.
 pub(crate) enum Failed {
-    /// The checker found a placement that should not be.
+    /// The checker found an invalid placement.
     Wrong(String),
     /// It could not be measured.
     NoFigure(String),
 }
 
-/// What is asked for.
+/// The workload to place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     OneService,
@@ -84,7 +84,7 @@ impl Shape {
     }
 }
 
-/// Seconds of work that 10,000 tasks took.
+/// The CPU seconds spent on 10,000 tasks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Figure {
     pub(crate) deciding_s: f64,
@@ -132,7 +132,7 @@ fn started(tasks: Vec<NewTask>) -> Command {
     }
 }
 
-/// Seconds that this thread has worked: it never waits, and what else runs on the machine does not count.
+/// Returns this thread's CPU time in seconds. The thread never blocks, and other load on the machine is excluded.
 fn worked_s() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9

@@ -1,4 +1,4 @@
-//! A cluster of instances, and how plans become entries that are applied.
+//! Builds an in-memory cluster state, and applies placement plans to it as log entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,12 @@ const INSTANCE_CPU_UNITS: u64 = 16 * 1024;
 const INSTANCE_MEMORY_MIB: u64 = 64 * 1024;
 /// Zones that instances are in, in turn.
 pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
-/// What the constraint asks for; three instances of four have it.
+/// The attribute that the constraint requires. Three out of four instances have it.
 pub(crate) const DISK: (&str, &str) = ("disk", "ssd");
 /// Commands of one entry while a cluster is built.
 const SETUP_BATCH: usize = 250;
 
-/// A state, the way to change it, and the last view of it that readers have.
+/// The cluster state, with the previous version that readers still hold.
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) cluster: ClusterName,
@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    /// The newest session of an instance: what its reports come in.
+    /// Builds the command that reports `tasks` as running, in the instance's newest session.
     pub(crate) fn running(&self, instance: InstanceId, tasks: &[TaskId]) -> Command {
         use quorate_core::command::{ContainerObserved, TaskObserved};
         use quorate_core::state::{ContainerStatus, TaskStatus};
@@ -194,7 +194,7 @@ impl World {
     }
 }
 
-/// What a task needs: a part of an instance, and a port where it is said.
+/// Returns a task's resource requirements, which include a port if `with_port` is set.
 pub(crate) fn need(with_port: bool) -> Need {
     let port = PortSpec {
         container_port: 80,
@@ -210,7 +210,7 @@ pub(crate) fn need(with_port: bool) -> Need {
     }
 }
 
-/// About as many as an agent with Docker reports.
+/// Returns about as many attributes as a Docker agent reports.
 fn attributes(number: usize) -> BTreeMap<String, String> {
     let capabilities = (17..36).map(|minor| {
         let name = format!("com.amazonaws.ecs.capability.docker-remote-api.1.{minor}");

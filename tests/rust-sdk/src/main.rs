@@ -1,5 +1,7 @@
-//! The main job by the AWS SDK for Rust: cluster, definition, three tasks, waiters, stop; every list by its paginator. Where to call and
-//! by which key is in the environment, as for the other clients of `tests/it/conformance`, which runs this.
+//! Tests the basic workflow with the AWS SDK for Rust: create a cluster, register a task definition, then run and stop three
+//! tasks. It uses the SDK's waiters and paginators.
+//!
+//! `tests/it/conformance` runs this program, and passes the endpoint and credentials in the environment.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use aws_sdk_ecs::config::retry::RetryConfig;
 use aws_sdk_ecs::config::{BehaviorVersion, Config, Credentials, Region};
 use aws_sdk_ecs::types::{ContainerDefinition, DesiredStatus, TaskStopCode};
 
-/// The time in which tasks become what they should on a machine that is busy with other tests.
+/// The timeout for tasks to reach a status, allowing for a machine that is busy with other tests.
 const TASK_LIMIT: Duration = Duration::from_secs(90);
 
 #[tokio::main(flavor = "current_thread")]

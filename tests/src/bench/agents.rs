@@ -1,4 +1,5 @@
-//! `agents`: task starts, the idle leader and the loss of a node, with 1,000 and 10,000 agents over mutual TLS.
+//! The `agents` benchmark runs 1,000 and 10,000 agents over mutual TLS. It measures the rate of task starts, the idle leader's
+//! resource use, and recovery from the loss of a node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! What the generator itself makes: its own requests, over as many connections, answered at once by servers that do nothing else. A rate near that says as
-//! much about the generator as about who is measured.
+//! Measures the load generator's maximum rate (its *ceiling*) against stub servers that respond immediately.
+//!
+//! The requests and the number of connections match the real benchmark. A result near the ceiling reflects the generator as much
+//! as the system under test.
 
 use std::fmt;
 use std::io;
@@ -28,24 +30,24 @@ use super::pairs::Measure;
 use super::steady::{Arena, CALL_LIMIT, CONNECTIONS_MAX};
 use super::target::{Api, Operation, PAYLOAD_BYTES, Target};
 
-/// Nothing has to come to rest, and nothing varies but the generator.
+/// The warm-up is short because the stub servers need no time to settle.
 const WARM_UP: Duration = Duration::from_millis(300);
 const MEASURE: Duration = Duration::from_secs(1);
 
-/// From this part of what the generator makes on, a rate is held down by it.
+/// A rate above this fraction of the ceiling counts as limited by the generator.
 const NEAR: f64 = 0.7;
 
-/// More than a request has.
+/// A buffer size that is larger than any request.
 const REQUEST_BYTES: usize = 4096;
 
-/// What the generator itself makes with the requests of one side.
+/// The generator's maximum rate with the requests for one system.
 #[derive(Debug, Serialize)]
 pub(super) struct Ceiling {
     #[serde(flatten)]
     measure: Measure,
     side: &'static str,
     per_second: f64,
-    /// The part of it that the side came to.
+    /// The fraction of the ceiling that the real system reached.
     reached: f64,
 }
 
@@ -65,7 +67,7 @@ impl fmt::Display for Ceiling {
     }
 }
 
-/// Measures it for both sides at a number of clients. `rate` says what a side itself came to in a second.
+/// Measures the ceilings for Quorate and etcd. `rate` returns the real system's calls per second.
 pub(super) async fn ceilings(
     arena: &Arena,
     operation: Operation,
@@ -99,8 +101,8 @@ pub(super) async fn ceilings(
     Ok(ceilings)
 }
 
-/// Both sides, with nobody behind them. They answer as long as `servers` is there, Quorate's with `answer`. They share the generator's processors, as
-/// nodes do that are measured.
+/// Starts stub servers for both systems, which run until `servers` is dropped. Quorate's stub always returns `answer`. The stubs
+/// share the generator's CPUs, as the real nodes do.
 async fn idle(
     answer: &Value,
     connections: usize,
@@ -129,7 +131,7 @@ async fn idle(
     ])
 }
 
-/// Serves HTTP/1.1 and answers every request alike; gives where.
+/// Starts an HTTP/1.1 server that always returns `answer`, and returns its address.
 async fn idle_api(answer: &Value, servers: &mut JoinSet<()>) -> Result<String> {
     let body = answer.to_string();
     let answer = format!(
@@ -161,7 +163,7 @@ async fn answer_all(mut stream: TcpStream, answer: Arc<str>) -> io::Result<()> {
     Ok(())
 }
 
-/// The length of the request that comes first, once all of it is there.
+/// Returns the length of the first request in `received`, or `None` if it is incomplete.
 fn request_bytes(received: &[u8]) -> Option<usize> {
     let head = received.windows(4).position(|end| end == b"\r\n\r\n")? + 4;
     let mut lines = std::str::from_utf8(&received[..head]).ok()?.lines();
@@ -170,20 +172,20 @@ fn request_bytes(received: &[u8]) -> Option<usize> {
     (received.len() >= bytes).then_some(bytes)
 }
 
-/// Serves etcd's calls; gives where.
+/// Starts a stub etcd server, and returns its address.
 async fn idle_kv(servers: &mut JoinSet<()>) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
     let router = Server::builder().add_service(KvServer::new(Idle));
     servers.spawn(async move {
-        // If it ends early, calls fail, and that is told.
+        // If the server exits early, the failed calls are reported.
         let _ = router.serve_with_incoming(incoming).await;
     });
     Ok(format!("http://{address}"))
 }
 
-/// An etcd that keeps nothing.
+/// A stub etcd service that stores nothing.
 struct Idle;
 
 #[tonic::async_trait]
@@ -209,7 +211,7 @@ impl Kv for Idle {
     }
 }
 
-/// As long as a real one.
+/// Returns a response header of realistic size.
 fn header() -> ResponseHeader {
     ResponseHeader {
         cluster_id: u64::MAX,

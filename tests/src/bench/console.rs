@@ -1,4 +1,5 @@
-//! `console`: the time and size of each page with 1,000 instances and 100,000 tasks, the delay of a change, and writes beside 50 open pages.
+//! The `console` benchmark measures each page's load time and size with 1,000 instances and 100,000 tasks. It also measures how
+//! soon a change appears on an open page, and the write rate while 50 pages are open.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use crate::raw::Answer;
 const LIMIT: Duration = Duration::from_secs(900);
 const SERVICES: usize = 100;
 const OPEN_PAGES: usize = 50;
-/// As in the console's script.
+/// The polling interval of the console's script.
 const POLL: Duration = Duration::from_millis(400);
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -31,7 +32,7 @@ struct Browser {
 }
 
 impl Browser {
-    /// With a `version`, it asks for an update.
+    /// Fetches a page, or an update to the page if `version` is not empty.
     async fn get(&self, path: &str, version: &str) -> Result<Answer> {
         let (Self { address, cookie }, mut bytes) = (self, Vec::new());
         let mut stream = TcpStream::connect(address).await?;

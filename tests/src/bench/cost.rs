@@ -1,5 +1,5 @@
-//! `cost`: the processor time that a call takes from each node. A rate says as much about the machine's other work as about ours; this hardly moves
-//! with it, so that two builds can be compared on a busy machine.
+//! The `cost` benchmark measures each node's CPU time per call. Unlike throughput, CPU time barely depends on other load, so two
+//! builds can be compared on a busy machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::steady::{CALL_LIMIT, CONNECTIONS_MAX, SERVING_LIMIT, fill, pid};
 use super::target::{Api, Operation, Target};
 use crate::fleet::Fleet;
 
-/// What is measured.
+/// The loads to measure: an operation and a number of clients.
 const LOADS: [(Operation, usize); 6] = [
     (Operation::Register, 64),
     (Operation::Write, 1),
@@ -28,14 +28,14 @@ const LOADS: [(Operation, usize); 6] = [
     (Operation::Read, 64),
 ];
 
-/// One load, once.
+/// One measurement of one load.
 #[derive(Debug, Serialize)]
 struct Row {
     operation: &'static str,
     clients: usize,
     #[serde(flatten)]
     sample: Sample,
-    /// Of the leader, and of the followers together, for each call.
+    /// The leader's CPU time per call.
     leader_cpu_us: f64,
     follower_cpu_us: f64,
     switches: f64,
@@ -65,7 +65,7 @@ pub async fn cost(options: &Options) -> Result<bool> {
             "SWITCHES"
         );
     }
-    // Asked once, while there is little: the answer holds a digest of every node's whole state.
+    // Find the leader once, while the state is small: the response includes a digest of every node's state.
     let leader = quorate.leader().await.context("no node leads")?;
     fill(&target(&quorate, 1)?).await?;
     let mut rows = Vec::new();
@@ -94,7 +94,7 @@ pub async fn cost(options: &Options) -> Result<bool> {
     Ok(true)
 }
 
-/// One load, as often as the options say.
+/// Measures one load for the configured number of rounds.
 async fn taken<A: Ask>(
     options: &Options,
     quorate: &Cluster,
@@ -112,7 +112,7 @@ async fn taken<A: Ask>(
     rows
 }
 
-/// Connections to all nodes in turn.
+/// Opens connections to all nodes, round-robin.
 fn target(quorate: &Cluster, connections: usize) -> Result<Target> {
     let api = Api::of(quorate, &quorate.names(), connections, CALL_LIMIT)?;
     Ok(Target::Quorate(api))
@@ -141,7 +141,7 @@ async fn row<A: Ask>(
     let before = (cpu_us(&leads), cpu_us(&follow), switches(&all));
     let sample = closed_loop(asked, &shape).await;
     let after = (cpu_us(&leads), cpu_us(&follow), switches(&all));
-    // The warm-up's calls are not counted, but its processor time is in these: they share out what was counted.
+    // These times include the warm-up, so they only serve to split the measured CPU time between leader and followers.
     let (leader, followers) = (after.0 - before.0, after.1 - before.1);
     let share = sample.cluster_cpu_us / (leader + followers);
     Row {
@@ -170,7 +170,7 @@ fn print(rows: &[Row]) {
     );
 }
 
-/// How often the threads of these processes gave up a processor or lost it, so far.
+/// Returns the total voluntary and involuntary context switches of these processes.
 fn switches(pids: &[u32]) -> u64 {
     let threads = pids
         .iter()

@@ -1,15 +1,15 @@
-//! What the disk gives: durability is shown beside every number, so that nobody compares a machine that syncs with one
-//! that does not.
+//! Measures the disk's fsync latency. Benchmarks print it with their results, because results from a disk that really syncs are
+//! not comparable with those from a disk that does not.
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Enough for a median, over in a moment.
+/// The number of samples: enough for a median, and still quick.
 const SYNCS: usize = 200;
 
-/// What a small log append writes.
+/// The size of a small log append.
 const APPEND_BYTES: usize = 2048;
 
 /// The median time of an append of 2 KiB with `fdatasync`, in this folder.

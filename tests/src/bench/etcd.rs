@@ -33,7 +33,7 @@ const TLS_FLAGS: &str = "--cert-file cert.pem --key-file key.pem --peer-cert-fil
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 
-/// The cluster. It ends when it is dropped.
+/// An etcd cluster, which is stopped on drop.
 #[derive(Debug)]
 pub(super) struct Etcd {
     folder: PathBuf,
@@ -84,7 +84,7 @@ impl Etcd {
             .create(true)
             .append(true)
             .open(self.folder.join(format!("m{member}.log")))?;
-        // It dies with the benchmark, however that ends.
+        // setpriv makes etcd exit when the benchmark does, even after a crash.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--", "etcd"]);
         command.args([
@@ -126,7 +126,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// Ends a member at once.
+    /// Kills a member with SIGKILL.
     pub(super) fn kill(&mut self, member: usize) -> Result<()> {
         let Some(mut child) = self.children[member].take() else {
             bail!("member {member} is down")
@@ -159,7 +159,7 @@ impl Etcd {
         bail!("no member of etcd leads")
     }
 
-    /// The version it says it is.
+    /// Returns the version that etcd reports.
     pub(super) async fn version(&self) -> Result<String> {
         Ok(self.status(0).await?.2)
     }
@@ -171,7 +171,7 @@ impl Etcd {
             .collect()
     }
 
-    /// The process numbers of the members that run.
+    /// Returns the process ids of the running members.
     pub(super) fn pids(&self) -> Vec<u32> {
         self.children.iter().flatten().map(Child::id).collect()
     }
@@ -207,7 +207,7 @@ impl Etcd {
 impl Drop for Etcd {
     fn drop(&mut self) {
         for child in self.children.iter_mut().flatten() {
-            // It may have ended by itself, and that is as good.
+            // Ignore the error: the process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -231,7 +231,7 @@ mod tests {
     use crate::bench::load::{OpenLoop, Shape, closed_loop};
     use crate::bench::target::{Operation, Target};
 
-    /// The peer itself, under both generators: what the figures of a benchmark rest on.
+    /// Runs both load generators against a real etcd, because benchmark results depend on them working.
     #[tokio::test]
     #[ignore = "needs etcd; tests/run runs it"]
     async fn both_generators_drive_the_peer_through_the_death_of_its_leader() {

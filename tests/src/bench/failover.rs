@@ -1,6 +1,7 @@
-//! `failover`: what clients see when the leader is killed, beside etcd's. A write is issued every 5 ms to the survivors,
-//! whatever became of the others; the window is the time from the kill to the first acknowledgement of a write that was
-//! issued after it.
+//! The `failover` benchmark compares the outage that clients of Quorate and etcd see when the leader is killed.
+//!
+//! A write goes to the surviving nodes every 5 ms, without waiting for earlier writes. The *window* is the time from the kill to
+//! the first acknowledgement of a write issued after the kill.
 
 use std::time::Duration;
 
@@ -18,33 +19,33 @@ use super::target::Operation;
 
 const WRITE_EVERY: Duration = Duration::from_millis(5);
 
-/// A call that takes longer has failed, for both sides.
+/// The call timeout for both systems.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The load before the kill, and after the first acknowledgement.
+/// How long the load runs before the kill.
 const BEFORE: Duration = Duration::from_secs(1);
 const AFTER: Duration = Duration::from_millis(500);
 
 const SERVING_LIMIT: Duration = Duration::from_secs(60);
 
-/// One leader killed.
+/// The result of killing one leader.
 #[derive(Debug, Serialize)]
 struct Round {
     who: &'static str,
     window_ms: f64,
-    /// Calls that were issued within the window, and how many of them failed.
+    /// The number of calls issued within the window.
     issued: usize,
     failed: usize,
 }
 
-/// Kills leaders of both in turns. Gives whether every goal is met.
+/// Kills the leaders of etcd and Quorate alternately, and returns whether every goal is met.
 ///
 /// # Errors
 /// If a cluster does not come back.
 pub async fn failover(options: &Options) -> Result<bool> {
     let rounds = options.rounds.unwrap_or(if options.quick { 3 } else { 10 });
     let mut arena = Arena::start(options).await?;
-    // As many connections as there are survivors, and the pace that both are given.
+    // Use one connection for each surviving node.
     let connections = arena.quorate.names().len() - 1;
     let pace = 1.0 / WRITE_EVERY.as_secs_f64();
     let ceilings = ceilings(&arena, Operation::Register, connections, |_| pace).await?;
@@ -125,7 +126,7 @@ async fn kill_quorate(arena: &mut Arena) -> Result<Round> {
     Ok(round)
 }
 
-/// Waits until the load is served again, lets it go on for a moment, and reads off what it saw.
+/// Waits until writes succeed again, runs the load a little longer, and summarizes the calls.
 async fn observe(who: &'static str, mut load: OpenLoop, killed: Instant) -> Round {
     load.acknowledged_after(killed).await;
     sleep(AFTER).await;

@@ -1,4 +1,5 @@
-//! `growth`: each kind of row in `growth.txt`, at its usual number and at ten times that. The two clusters are called in turns.
+//! The `growth` benchmark checks how costs grow with the state. For each kind of row in `growth.txt`, one cluster holds the usual
+//! number of rows and another holds ten times as many. Calls alternate between the clusters.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,9 +19,9 @@ const FACTOR: usize = 10;
 const PAGE: usize = 20;
 const SAMPLES: usize = 40;
 const LIMIT: Duration = Duration::from_secs(60);
-/// In percent of a core: what counts as flat.
+/// A smaller difference in CPU use, in percent of a core, counts as noise.
 const CPU_NOISE: f64 = 0.3;
-/// Less growth than this is the allocator's.
+/// Smaller memory growth counts as allocator noise.
 const MEMORY_NOISE_MIB: f64 = 4.0;
 
 struct Filled {
@@ -69,7 +70,7 @@ impl Filled {
         })
     }
 
-    /// Returns its milliseconds.
+    /// Makes the call that `line` describes, and returns its latency in milliseconds.
     async fn call(&mut self, line: &'static str, remembers: bool) -> Result<f64> {
         let (service, rest) = line.split_once(' ').context(line)?;
         let (operation, input) = rest.split_once(' ').context(line)?;
@@ -108,7 +109,7 @@ impl Filled {
         self.call(write, true).await
     }
 
-    /// Leaves the token of a page from the middle of the list.
+    /// Pages to the middle of the list, and saves the pagination token for later calls.
     async fn seek(&mut self, page: &'static str) -> Result<()> {
         for _ in 0..self.rows / PAGE / 2 {
             self.call(page, true).await?;

@@ -1,4 +1,5 @@
-//! The generators: a closed loop for rates and latencies, an open loop for what a failover does to calls.
+//! Load generators. The closed loop waits for each response, and measures throughput and latency. The open loop sends at a fixed
+//! rate, and measures the effect of a failover.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,23 +10,23 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-/// What a generator does over and over, over the connection that belongs to a client.
+/// A request that a load generator sends repeatedly.
 pub(super) trait Ask: Send + Sync + 'static {
-    /// Once. An answer that says less than it should is an error, too.
+    /// Sends one request on the connection of `client`. An incomplete response is an error.
     fn ask(&self, client: usize, serial: u64) -> impl Future<Output = Result<()>> + Send;
 }
 
 /// Latencies are kept in microseconds with three digits, up to a minute.
 const LATENCY_MAX_US: u64 = 60_000_000;
 
-/// What a closed loop saw.
+/// The results of one closed-loop run.
 #[derive(Debug, Serialize)]
 pub(super) struct Sample {
     pub(super) per_second: f64,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) failures: u64,
-    /// CPU time of the cluster's processes and of the generator for each operation.
+    /// The CPU time of the cluster's processes per operation.
     pub(super) cluster_cpu_us: f64,
     pub(super) generator_cpu_us: f64,
 }
@@ -38,7 +39,7 @@ pub(super) struct Shape<'a> {
     pub(super) pids: &'a [u32],
 }
 
-/// Each client asks again as soon as it is answered.
+/// Runs clients that each send their next request as soon as they get a response.
 pub(super) async fn closed_loop<A: Ask>(asked: &Arc<A>, shape: &Shape<'_>) -> Sample {
     let begin = Instant::now() + shape.warm_up;
     let end = begin + shape.measure;
@@ -112,7 +113,7 @@ pub(super) struct Call {
     pub(super) acknowledged: bool,
 }
 
-/// A loop that issues a write every `every`, whatever became of the others, until it is told to stop.
+/// Issues writes at a fixed interval until stopped, without waiting for earlier writes.
 pub(super) struct OpenLoop {
     stop: tokio::sync::watch::Sender<bool>,
     calls: tokio::task::JoinHandle<Vec<Call>>,
@@ -120,7 +121,7 @@ pub(super) struct OpenLoop {
 }
 
 impl OpenLoop {
-    /// Starts it; what it asks is a write. A call that is not answered within `patience` has failed.
+    /// Starts the loop. `asked` must be a write, and `patience` is the timeout of each call.
     pub(super) fn start<A: Ask>(asked: Arc<A>, every: Duration, patience: Duration) -> Self {
         let (stop, mut stopped) = tokio::sync::watch::channel(false);
         let (newest, acknowledged) = tokio::sync::watch::channel(None);
@@ -155,7 +156,7 @@ impl OpenLoop {
             .expect("the loop lives until it is told to stop");
     }
 
-    /// Stops it and gives every call, once all have ended.
+    /// Stops the loop, waits for calls in flight, and returns all calls.
     pub(super) async fn end(self) -> Vec<Call> {
         self.stop.send_replace(true);
         self.calls.await.expect("the loop does not panic")
@@ -193,7 +194,7 @@ pub(super) fn cpu_us(pids: &[u32]) -> f64 {
     sum_us(pids, 2)
 }
 
-/// The same, with the children that they have waited for.
+/// CPU time that these processes and their reaped children have used so far.
 pub(super) fn cpu_with_children_us(pids: &[u32]) -> f64 {
     sum_us(pids, 4)
 }

@@ -1,5 +1,7 @@
-//! Benchmarks beside a peer: the same load on both in one run, in turns, and the median of the pairs' ratios. Absolute
-//! figures are of the machine and the minute; only the ratios mean something.
+//! Benchmarks that compare Quorate with a similar system (the *peer*), such as etcd.
+//!
+//! Both systems get the same load alternately in one run, and the result is the median ratio over the pairs of samples. Only
+//! ratios are meaningful: absolute numbers depend on the machine and its current load.
 
 pub mod agents;
 pub mod api;
@@ -29,18 +31,18 @@ use std::path::PathBuf;
 
 use quorate_chaos::cluster::ClusterOptions;
 
-/// What every benchmark is told.
+/// Options shared by all benchmarks.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Fewer and shorter rounds: to see that it runs, not to quote.
+    /// Run fewer and shorter rounds as a smoke test. The results are not reliable.
     pub quick: bool,
     /// Print JSON in place of tables.
     pub json: bool,
-    /// How many pairs or rounds, if not the benchmark's own number.
+    /// Overrides the benchmark's default number of pairs or rounds.
     pub rounds: Option<usize>,
     /// The `quorate` binary.
     pub binary: PathBuf,
-    /// What keeps the nodes' logs, if not their default.
+    /// Overrides the storage engine of the nodes' Raft logs.
     pub log_engine: Option<String>,
     /// Both sides use TLS, and Quorate's clients are a user with a policy.
     pub tls: bool,
@@ -49,7 +51,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The nodes that are measured, with their data in `directory`.
+    /// Returns the options of the cluster under test, with its data in `directory`.
     fn cluster(&self, directory: PathBuf) -> ClusterOptions {
         let mut cluster = ClusterOptions::new(self.binary.clone(), directory);
         cluster.agents = 0;

@@ -1,4 +1,4 @@
-//! Pairs of samples, the peer's and ours, taken one right after the other: the table they make, and their ratio.
+//! Takes back-to-back samples of a peer system and of Quorate, prints them as a table, and computes their ratios.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,22 +11,22 @@ use super::ceiling::Ceiling;
 use super::load::{Ask, Sample, Shape, closed_loop};
 use super::report::{Goal, conclude, median};
 
-/// What is measured: its name, and by how many clients.
+/// Identifies a measurement by its name and number of clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Measure {
     pub(super) name: &'static str,
     pub(super) clients: usize,
 }
 
-/// Who is asked, and what its processes are.
+/// One of the compared systems: the request to send and the processes to measure.
 pub(super) struct Side<'a, A> {
-    /// In tables.
+    /// The name shown in tables.
     pub(super) name: &'static str,
     pub(super) asked: Arc<A>,
     pub(super) pids: &'a [u32],
 }
 
-/// Both sides, once.
+/// One sample of each system.
 #[derive(Debug, Serialize)]
 struct Pair {
     #[serde(flatten)]
@@ -36,7 +36,7 @@ struct Pair {
     ours: Sample,
 }
 
-/// Which figure of a row.
+/// Selects a statistic of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Figure {
     PerSecond,
@@ -52,7 +52,7 @@ pub(super) struct Pairs<'a> {
 }
 
 impl<'a> Pairs<'a> {
-    /// With the table's head.
+    /// Creates an empty set of pairs and prints the table header.
     pub(super) fn new(options: &'a Options) -> Self {
         if !options.json {
             println!(
@@ -67,7 +67,7 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    /// Loads the peer, then ours, as often as the options say.
+    /// Measures the peer and then Quorate, for the configured number of rounds.
     pub(super) async fn take<P: Ask, Q: Ask>(
         &mut self,
         measure: &Measure,
@@ -111,7 +111,7 @@ impl<'a> Pairs<'a> {
         row
     }
 
-    /// Adds what the generator itself makes to what is told.
+    /// Adds the load generator's maximum rates to the report.
     pub(super) fn add(&mut self, ceilings: Vec<Ceiling>) {
         if !self.options.json {
             ceilings.iter().for_each(|ceiling| println!("{ceiling}"));
@@ -140,7 +140,7 @@ impl<'a> Pairs<'a> {
         median(pairs.map(|pair| of(&pair.ours) / of(&pair.theirs)))
     }
 
-    /// Prints what came of it. Gives whether every goal is met, and no call of ours failed.
+    /// Prints the results. Returns true if every goal is met and no call to Quorate failed.
     pub(super) fn finish(&self, name: &str, goals: &[Goal]) -> bool {
         let failures: u64 = self.pairs.iter().map(|pair| pair.ours.failures).sum();
         if self.options.json {

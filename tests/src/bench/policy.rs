@@ -1,4 +1,4 @@
-//! `policy`: the time of one decision over 20 policies.
+//! The `policy` benchmark measures the time of one authorization decision over 20 policies.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! `registry`: pull and push of a 500 MB layer beside docker-registry, memory with a 5 GB layer, and elections during 50 pulls. curl is the client.
+//! The `registry` benchmark compares pulling and pushing a 500 MB layer with docker-registry, using curl. It also measures memory
+//! use with a 5 GB layer, and counts elections during 50 pulls.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -46,7 +47,7 @@ struct Server {
 }
 
 impl Server {
-    /// Returns what `format` asks for.
+    /// Runs curl, and returns the output that `format` selects.
     fn curl(&self, url: &str, format: &str, more: &[&str]) -> String {
         let url = if url.starts_with('/') {
             format!("{}{url}", self.origin)
@@ -74,7 +75,7 @@ impl Server {
         )
     }
 
-    /// With Docker's requests. Returns MB/s.
+    /// Pushes the layer with the requests that Docker would send, and returns MB/s.
     fn push(&self, layer: &Layer) -> f64 {
         let (began, location) = (Instant::now(), "%header{location}");
         let url = self.curl("/v2/bench/blobs/uploads/", location, &["-X", "POST"]);

@@ -1,17 +1,17 @@
-//! From figures to what a person or a script reads: medians, ratios against the peer, and which goals are met.
+//! Summarizes benchmark results: medians, ratios to the peer system, and which goals are met.
 
 use serde::Serialize;
 
-/// One goal of this benchmark and how it stands. A ratio of 1.0 is the peer's own figure.
+/// A performance goal and its measured result. A ratio of 1.0 means that Quorate equals the peer.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Goal {
-    /// Its number in the project's table of goals.
+    /// The id in the project's table of goals.
     pub(super) id: &'static str,
     /// What is measured.
     pub(super) measure: String,
-    /// Whose figure it stands beside.
+    /// The system that Quorate is compared with.
     pub(super) peer: &'static str,
-    /// Ours over the peer's.
+    /// Quorate's result divided by the peer's.
     pub(super) ratio: f64,
     /// The ratio that must be reached.
     pub(super) must: f64,
@@ -47,7 +47,7 @@ pub(super) fn conclude(goals: &[Goal]) -> bool {
     goals.iter().all(Goal::is_met)
 }
 
-/// The middle of some figures; of an even number, the mean of the middle two.
+/// Returns the median. For an even count, this is the mean of the two middle values.
 pub(super) fn median(figures: impl IntoIterator<Item = f64>) -> f64 {
     let mut figures: Vec<f64> = figures.into_iter().collect();
     figures.sort_by(f64::total_cmp);

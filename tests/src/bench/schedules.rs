@@ -18,7 +18,7 @@ use crate::tools::Operator;
 
 const LIMIT: Duration = Duration::from_secs(120);
 const SCHEDULES: u64 = 10_000;
-/// Each fires once in this time, and they are spread evenly over it.
+/// Each schedule fires once per period. The schedules are spread evenly over the period.
 const PERIOD_S: u64 = 600;
 
 fn now_s() -> f64 {

@@ -1,4 +1,4 @@
-//! `writes` and `reads`: a closed loop at several numbers of clients, beside etcd's, in turns.
+//! The `writes` and `reads` benchmarks compare Quorate with etcd under closed-loop load, at several numbers of clients.
 
 use std::time::Duration;
 
@@ -18,27 +18,27 @@ use super::pairs::{Figure, Measure, Pairs, Side};
 use super::report::Goal;
 use super::target::{Api, OBJECTS, Operation, Target};
 
-/// More connections than this only cost the generator.
+/// More connections than this would only add overhead in the load generator.
 pub(super) const CONNECTIONS_MAX: usize = 16;
 
-/// The patience of a call under full load.
+/// The timeout of a call under full load.
 pub(super) const CALL_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) const SERVING_LIMIT: Duration = Duration::from_secs(60);
 
-/// Two clusters on one machine, of which one at a time is loaded.
+/// A Quorate cluster and an etcd cluster on one machine. Only one is under load at a time.
 pub(super) struct Arena {
     pub(super) quorate: Cluster,
     pub(super) etcd: Etcd,
     pub(super) fdatasync: Duration,
     /// With `--tls`: the answer of CreateAccessKey for a user who may deploy.
     deployer: Option<Value>,
-    // After the clusters, which must have ended before their folder goes.
+    // Declared after the clusters, so that they stop before their directory is deleted.
     _folder: TempDir,
 }
 
 impl Arena {
-    /// Starts both.
+    /// Starts both clusters.
     pub(super) async fn start(options: &Options) -> Result<Self> {
         let folder = tempfile::tempdir().context("make a folder for the data")?;
         let fdatasync = fdatasync_p50(folder.path()).context("measure fdatasync")?;
@@ -68,7 +68,7 @@ impl Arena {
         })
     }
 
-    /// Connections to these members of Quorate, in turn.
+    /// Opens connections to these Quorate nodes, round-robin.
     pub(super) fn quorate_target(
         &self,
         nodes: &[String],
@@ -106,7 +106,7 @@ impl Arena {
         Ok(Target::Quorate(api))
     }
 
-    /// Connections to these members of etcd, in turn.
+    /// Opens connections to these etcd members, round-robin.
     pub(super) fn etcd_target(&self, members: &[usize], connections: usize) -> Result<Target> {
         let client = |at: usize| {
             Ok(KvClient::new(
@@ -124,7 +124,7 @@ impl Arena {
         fill(&self.etcd_target(&self.etcd.living(), 3)?).await
     }
 
-    /// The members of both, each cluster's leader last: a single client asks a follower in both, as two clients of three do.
+    /// Lists each cluster's members with the leader last. A single client then calls a follower, as two out of three clients do.
     pub(super) async fn leaders_last(&self) -> Result<(Vec<String>, Vec<usize>)> {
         let leader = self.quorate.leader().await.context("no node leads")?;
         let mut nodes = self.quorate.names();
@@ -140,7 +140,7 @@ impl Arena {
         self.quorate.members().iter().filter_map(pid).collect()
     }
 
-    /// What both figures rest on.
+    /// Describes the setup: versions, TLS and fsync latency.
     pub(super) async fn describe(&self) -> Result<String> {
         Ok(format!(
             "quorate {} and etcd {}, three processes each on loopback{}, data on disk; fdatasync of 2 KiB: p50 {:.2} ms",
@@ -179,7 +179,7 @@ async fn deployer(cluster: &Cluster) -> Result<Value> {
         .await?)
 }
 
-/// Makes every object.
+/// Creates the objects that the benchmark reads and writes.
 pub(super) async fn fill(target: &Target) -> Result<()> {
     let register = target.asked(Operation::Register);
     for serial in 0..OBJECTS {
@@ -188,7 +188,7 @@ pub(super) async fn fill(target: &Target) -> Result<()> {
     Ok(())
 }
 
-/// Replicated writes of 512 bytes through the public API, beside etcd's puts. Gives whether every goal is met.
+/// Compares replicated API writes of 512 bytes with etcd's puts. Returns whether every goal is met.
 ///
 /// # Errors
 /// If a cluster does not serve.
@@ -225,7 +225,7 @@ pub async fn writes(options: &Options) -> Result<bool> {
     Ok(pairs.finish("writes", &goals))
 }
 
-/// Linearizable reads through the public API, beside etcd's. Gives whether every goal is met.
+/// Compares linearizable API reads with etcd's reads. Returns whether every goal is met.
 ///
 /// # Errors
 /// If a cluster does not serve.

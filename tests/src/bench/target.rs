@@ -1,4 +1,4 @@
-//! The two that are compared, behind the same operations: durable writes of 512 bytes, and a linearizable read.
+//! A common interface to Quorate and etcd for benchmarks: durable writes of 512 bytes, and linearizable reads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +13,20 @@ use super::etcd::api::kv_client::KvClient;
 use super::etcd::api::{PutRequest, RangeRequest};
 use super::load::Ask;
 
-/// What one write carries, in both: the value of a put, the whole body of a call.
+/// The size of one write: the value of an etcd put, or the body of a Quorate request.
 pub(super) const PAYLOAD_BYTES: usize = 512;
 
 /// Writes go to this many keys or families, so that neither side is measured on one hot object.
 pub(super) const OBJECTS: u64 = 1000;
 
-/// What is asked of a target.
+/// An operation to benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
-    /// Makes a new document of many fields, which is checked, numbered and kept beside those before: RegisterTaskDefinition. The peer has nothing like
-    /// it, and is asked for a put.
+    /// RegisterTaskDefinition, which validates and stores a new revision. etcd has no equivalent, so it gets a put.
     Register,
-    /// Sets a value, as a put does, of an object that is registered: TagResource. Acknowledged once it is on the disks of a majority.
+    /// TagResource on an existing object, or an etcd put. The write is acknowledged once a majority has it on disk.
     Write,
-    /// Linearizable.
+    /// A linearizable read.
     Read,
 }
 
@@ -42,7 +41,7 @@ impl Operation {
     }
 }
 
-/// Who is asked: connections to one cluster, spread over its nodes.
+/// Connections to the cluster under test, spread over its nodes.
 #[derive(Clone)]
 pub(super) enum Target {
     /// The public API: signed, JSON, over HTTP.
@@ -60,7 +59,7 @@ impl Target {
         }
     }
 
-    /// What a generator asks of it.
+    /// Returns the request that a load generator repeats for `operation`.
     pub(super) fn asked(&self, operation: Operation) -> Arc<Asked> {
         Arc::new(Asked {
             target: self.clone(),
@@ -69,7 +68,7 @@ impl Target {
     }
 }
 
-/// One operation, of a target.
+/// An operation bound to a target.
 pub(super) struct Asked {
     target: Target,
     operation: Operation,
@@ -92,11 +91,11 @@ impl Ask for Asked {
     }
 }
 
-/// Quorate's side.
+/// Clients of Quorate's public API.
 #[derive(Clone)]
 pub(super) struct Api {
     pub(super) clients: Vec<Client>,
-    /// In whose name everything is that they make.
+    /// The account that owns the resources that the clients create.
     pub(super) account: String,
 }
 
@@ -115,7 +114,7 @@ impl Api {
         })
     }
 
-    /// Asks by the connection of this client, and gives the answer.
+    /// Sends a request on this client's connection, and returns the response.
     pub(super) async fn ask(
         &self,
         client: usize,
@@ -171,7 +170,7 @@ fn definition(object: u64) -> Value {
     with("x".repeat(PAYLOAD_BYTES.saturating_sub(bare)))
 }
 
-/// Two tags of the object's first definition, as long together as the peer's value: one alone may not be.
+/// Tags the object's first revision with a payload as large as etcd's value. One tag cannot be that long, so there are two.
 fn tags(account: &str, object: u64) -> Value {
     let with = |fillers: [String; 2]| {
         let [first, second] = fillers;

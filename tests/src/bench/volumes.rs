@@ -1,4 +1,5 @@
-//! `volumes`: a first backup beside restic, the pause of a later one, the outage of a move, and the agent's memory.
+//! The `volumes` benchmark compares a first backup with restic. It also measures the pause during a later backup, the outage
+//! while a volume moves, and the agent's memory use.
 
 use anyhow::Result;
 

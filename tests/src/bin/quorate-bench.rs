@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 use quorate_tests::bench::{Options, api, containers, cost, failover, network, policy, steady};
 use quorate_tests::harness::quorate_binary;
 
-/// As in the product, whose agents run in here: what they and the callers cost is taken from the nodes.
+/// The product's allocator. Agents and clients run in this process, and compete with the nodes for CPU time.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -15,7 +15,7 @@ const GOALS_MISSED: u8 = 1;
 /// A benchmark could not run.
 const DID_NOT_RUN: u8 = 3;
 
-/// Measures Quorate beside etcd, Docker Swarm or moto, in one run, on one machine.
+/// Compares Quorate with etcd, Docker Swarm, moto and others on one machine.
 #[derive(Debug, Parser)]
 #[command(
     version,
@@ -28,13 +28,13 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Benchmark {
-    /// Replicated writes of 512 bytes at 1, 64 and 256 clients, beside etcd's puts
+    /// Compare replicated writes of 512 bytes with etcd, at 1, 64 and 256 clients
     Writes(How),
-    /// Linearizable reads at 1 and 64 clients, beside etcd's
+    /// Compare linearizable reads with etcd, at 1 and 64 clients
     Reads(How),
-    /// The time without service after kill -9 of the leader, beside etcd's
+    /// Compare the outage after kill -9 of the leader with etcd
     Failover(How),
-    /// Processor time that a call takes from each node: compares two builds on a busy machine
+    /// Measure each node's CPU time per call, to compare two builds on a busy machine
     Cost {
         #[command(flatten)]
         how: How,
@@ -42,25 +42,25 @@ enum Benchmark {
         #[arg(long, value_name = "OPERATION")]
         only: Option<String>,
     },
-    /// Services of 20, 50 and 100 real containers, beside Docker Swarm's and `docker run`
+    /// Compare the time to start 20, 50 and 100 containers with Docker Swarm and `docker run`
     Containers(How),
-    /// Calls of the API at 16 clients, beside moto's server, and linearizable DescribeTasks beside etcd's reads
+    /// Compare API calls with moto at 16 clients, and DescribeTasks with etcd's reads
     Api(How),
-    /// Throughput beside a plain vxlan link, set-up time, and the time and work that a change takes to reach the machines
+    /// Measure the task network's throughput, set-up time and propagation of changes
     Network(How),
-    /// The load balancer beside nginx and HAProxy
+    /// Compare the load balancer with nginx and HAProxy
     Proxy(How),
-    /// Collecting beside `docker logs`, searching beside `zstd | grep`, and writes during a flood
+    /// Measure log collection, log search, and write latency during a flood of logs
     Logs(How),
     /// Ticks and idle CPU use with 10,000 schedules, and the delay of a scale-out
     Schedules(How),
-    /// Time and size of the console's pages with 100,000 tasks, and writes beside 50 open pages
+    /// Measure console pages with 100,000 tasks, and the write rate with 50 open pages
     Console(How),
     /// Task starts, the idle leader and the loss of a node, with 1,000 and 10,000 agents
     Agents(How),
-    /// Pull and push beside docker-registry, memory with a large layer, and elections during many pulls
+    /// Compare image pulls and pushes with docker-registry, and measure memory use and elections under load
     Registry(How),
-    /// A backup of 2 GB beside restic, its pause, and the outage of a move
+    /// Compare a 2 GB backup with restic, and measure the downtime of backups and moves
     Volumes(How),
     /// Calls, idle CPU and memory with ten times as many rows of each kind
     Growth {
@@ -70,15 +70,15 @@ enum Benchmark {
         #[arg(long, value_name = "KIND")]
         only: Option<String>,
     },
-    /// CPU and memory on one machine, beside Swarm and Nomad
+    /// Compare CPU and memory use on one machine with Swarm and Nomad
     Footprint(How),
-    /// The time of one decision over 20 policies
+    /// Measure one authorization decision over 20 policies
     Policy,
 }
 
 #[derive(Args, Debug)]
 struct How {
-    /// Fewer and shorter rounds: to see that it runs, not to quote
+    /// Run fewer and shorter rounds as a smoke test; the results are not reliable
     #[arg(long)]
     quick: bool,
     /// Print JSON in place of tables
@@ -87,10 +87,10 @@ struct How {
     /// How many pairs (writes, reads, api, network), kills of each (failover) or services of each size (containers)
     #[arg(long, value_name = "N")]
     rounds: Option<usize>,
-    /// What keeps the nodes' logs, sled or segments, if not their default (writes, reads, failover, cost)
+    /// Storage engine of the Raft log: sled or segments (writes, reads, failover, cost)
     #[arg(long, value_name = "ENGINE")]
     log_engine: Option<String>,
-    /// TLS for clients and between members of both, and a policy for each call to Quorate (writes, reads, failover)
+    /// Use TLS on all connections, and authorize each Quorate call by a policy (writes, reads, failover)
     #[arg(long)]
     tls: bool,
 }

@@ -6,9 +6,9 @@ use clap::Parser;
 use quorate_tests::harness::quorate_binary;
 use quorate_tests::soak::{Options, soak};
 
-/// It ran, and something did not hold.
+/// The exit code when a check failed.
 const FALLS_SHORT: u8 = 1;
-/// It could not run.
+/// The exit code when the soak test could not run.
 const DID_NOT_RUN: u8 = 3;
 
 /// Loads a cluster with a steady mix of calls and watches the memory of its nodes.
@@ -18,7 +18,7 @@ const DID_NOT_RUN: u8 = 3;
     after_help = "Exit codes: 0 it holds; 1 it falls short; 2 wrong usage; 3 it could not run"
 )]
 struct Arguments {
-    /// How long; the limit of 5 % holds from 15 minutes on
+    /// Duration in minutes; the 5 % limit on memory growth applies to runs of 15 minutes or more
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
     /// Calls a second

@@ -1,4 +1,5 @@
-//! A real application beside the calls: a service behind a balancer, with logs, metrics, a schedule and images. Each round uses and checks them all.
+//! A real application that runs during the soak test: a load-balanced service with logs, metrics, a schedule and images. Each
+//! round exercises and checks all of them.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use crate::ecs::{CLUSTER, Ecs};
 use crate::tools::Operator;
 
-/// Of the one instance that runs processes.
+/// The attribute that marks the only instance that runs real processes.
 pub(super) const ATTRIBUTE: &str = "soak.real";
 const NAME: &str = "app";
 const REQUESTS: usize = 500;
@@ -71,7 +72,7 @@ impl Application {
             .context(operation)
     }
 
-    /// Looks for the traces of the minute before.
+    /// Exercises the application, and checks the logs and metrics of the previous minute.
     pub(super) async fn round(&self, minute: u32) -> Result<()> {
         if minute % DEPLOY_EVERY == 2 {
             self.ecs
@@ -117,7 +118,7 @@ impl Application {
         Ok(())
     }
 
-    /// A new image of 4 MB, which is deleted again.
+    /// Pushes, pulls and deletes a new 4 MB image.
     async fn push_and_pull(&self, minute: u32) -> Result<()> {
         let token = self.call("ecr", "GetAuthorizationToken", json!({})).await?;
         let token = token["authorizationData"][0]["authorizationToken"]

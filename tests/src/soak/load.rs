@@ -1,4 +1,4 @@
-//! Calls at a steady pace, and how they went, minute by minute.
+//! The soak test's load generator. It sends calls at a fixed rate and records their latencies and failures.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,19 +10,20 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::mix::Mix;
 
-/// The patience of a caller.
+/// The timeout of one call.
 pub(super) const CALL_LIMIT: Duration = Duration::from_secs(30);
-/// Calls come in small lots, this often: a timer for each would be most of the work.
+/// The interval between batches of calls. A timer for each call would dominate the generator's work.
 const LOT: Duration = Duration::from_millis(10);
-/// Calls under way. Beyond that they are put off, and the rate falls short: a generator that grows without bound would measure itself.
+/// The limit on calls in flight. Further calls are delayed and the rate drops, because an unbounded generator would distort the
+/// measurement.
 const UNDER_WAY: usize = 2_000;
 const LATENCY_MAX_US: u64 = 60_000_000;
 
-/// How calls went.
+/// The latencies and failures of completed calls.
 pub(super) struct Calls {
     pub(super) latencies: Histogram<u64>,
     pub(super) failed: u64,
-    /// Why the first of them failed.
+    /// The error of the first failed call.
     pub(super) why: Option<String>,
 }
 
@@ -37,7 +38,7 @@ impl Default for Calls {
     }
 }
 
-/// A generator at work.
+/// A running load generator.
 pub(super) struct Load {
     calls: Arc<Mutex<Calls>>,
     generator: JoinHandle<()>,
@@ -50,7 +51,7 @@ impl Load {
         Self { calls, generator }
     }
 
-    /// The calls that have ended since the last time.
+    /// Returns and resets the statistics of completed calls.
     pub(super) fn take(&self) -> Calls {
         std::mem::take(&mut *lock(&self.calls))
     }

@@ -1,4 +1,4 @@
-//! What the nodes' processes hold in memory, looked at every second.
+//! Samples the resident memory of each node once a second.
 
 use std::fs;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The nodes, and what has been seen of each since the last time.
+/// The nodes, and their samples since the last `take`.
 pub(super) struct Memory {
     nodes: Vec<Node>,
     looks: Vec<Vec<f64>>,
@@ -18,7 +18,7 @@ pub(super) struct Memory {
 struct Node {
     name: String,
     pid: i32,
-    /// The most that it has had. The kernel drops unused pages of the program at will, which would hide growth.
+    /// The peak number of file-backed pages. The kernel may evict unused pages of the binary, which would hide growth.
     file_pages: u64,
 }
 
@@ -38,7 +38,7 @@ impl Memory {
         })
     }
 
-    /// Looks until the time has come. A node that has ended ends this.
+    /// Takes samples until `until`. Fails if a node has exited.
     pub(super) async fn watch(&mut self, until: Instant) -> Result<()> {
         while Instant::now() + LOOK_EVERY <= until {
             sleep(LOOK_EVERY).await;
@@ -51,7 +51,7 @@ impl Memory {
         Ok(())
     }
 
-    /// The mean of each node since the last time, in MiB: a single look may meet a snapshot or a lazy allocator.
+    /// Returns each node's mean memory in MiB since the last call. A single sample could be skewed by a snapshot or by the allocator.
     pub(super) fn take(&mut self) -> Vec<(String, f64)> {
         let looks = std::mem::take(&mut self.looks);
         let mean = |at: usize| looks.iter().map(|look| look[at]).sum::<f64>() / looks.len() as f64;

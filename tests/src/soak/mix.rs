@@ -1,4 +1,4 @@
-//! What is called: nine reads for each write, as of people, dashboards and pipelines that look at a cluster far more often than they change it.
+//! The soak test's mix of calls. It has nine reads for each write, because people, dashboards and pipelines mostly read.
 
 use std::time::Duration;
 
@@ -11,31 +11,31 @@ use crate::harness::eventually;
 
 const DEFINITION: &str = "soak";
 const SERVICE: &str = "web";
-/// Tasks that run all the time: those of the service, and those started by calls of ten.
+/// The number of tasks in the long-running service.
 const SERVICE_TASKS: usize = 100;
 const CALLS_OF_TEN: usize = 40;
 const AT_REST_LIMIT: Duration = Duration::from_secs(120);
-/// Tags of a task, each with a value of this length: so that what is written fills within minutes what a node keeps of its log in memory.
+/// The number of tags in one write, chosen so that a node's in-memory log fills within minutes.
 const TAGS: usize = 8;
 const TAG_CHARS: usize = 240;
-/// The same within a minute, with few calls: as many tags as ECS allows.
+/// The number of tags in a short soak: the ECS maximum, so that few calls fill the log within a minute.
 const TAGS_SHORT: usize = 50;
 
-/// The calls come in rounds of this many, of which each has its share of every kind.
+/// The number of calls in a round. Every round has the same share of each kind of call.
 const ROUND: u64 = 2_000;
-/// Has no factor in common with the round: so the kinds of a round are mixed.
+/// The stride through a round. It is coprime with `ROUND`, so that the kinds of calls interleave.
 const STEP: u64 = 617;
 
-/// The cluster that is called, by connections to all its nodes.
+/// Sends the mix of calls over connections to all nodes.
 pub(super) struct Mix {
     clients: Vec<Client>,
     tasks: Vec<String>,
-    /// Of each task that is tagged.
+    /// The number of tags in one write.
     tags: usize,
 }
 
 impl Mix {
-    /// Makes what is asked about, and waits until it is there. In a short soak more is written with each call.
+    /// Creates the resources that the calls use, and waits until the tasks run. A short soak writes more with each call.
     pub(super) async fn prepare(clients: Vec<Client>, is_short: bool) -> Result<Self> {
         let client = clients.first().context("there is a client")?;
         let container =
@@ -43,7 +43,7 @@ impl Mix {
         let on_fleet = json!({"type": "memberOf", "expression": format!("attribute:{} !exists", super::application::ATTRIBUTE)});
         let definition = json!({"family": DEFINITION, "placementConstraints": [on_fleet], "containerDefinitions": [container]});
         client.call("RegisterTaskDefinition", definition).await?;
-        // Agents would make it, too, a moment later.
+        // The agents would also create this cluster, but slightly later.
         let cluster = json!({"clusterName": CLUSTER});
         client.call("CreateCluster", cluster).await?;
         let service = json!({
@@ -52,7 +52,7 @@ impl Mix {
         client.call("CreateService", service).await?;
         let mut tasks = Vec::new();
         for _ in 0..CALLS_OF_TEN {
-            // The first instances may be a moment away.
+            // The first instances may not have registered yet.
             let started = eventually("room for ten tasks", AT_REST_LIMIT, || async {
                 let started = client.call("RunTask", run(10)).await.ok()?;
                 (started["failures"] == json!([])).then_some(started)
@@ -73,7 +73,7 @@ impl Mix {
         })
     }
 
-    /// Makes the call with this number. An answer that says less than it should is an error, too.
+    /// Makes the call with this sequence number. An incomplete response is an error.
     pub(super) async fn call(&self, number: u64) -> Result<()> {
         let at = usize::try_from(number).unwrap_or_default();
         let client = &self.clients[at % self.clients.len()];
@@ -111,7 +111,7 @@ impl Mix {
         }
     }
 
-    /// The life of a task. Stopped ones stay for an hour, so there are few.
+    /// Starts and stops a task. This call is rare, because stopped tasks are retained for an hour.
     async fn start_and_stop(&self, client: &Client) -> Result<()> {
         let started = client.call("RunTask", run(1)).await?;
         let task = &started["tasks"][0]["taskArn"];
@@ -139,7 +139,7 @@ fn run(count: usize) -> Value {
     json!({"cluster": CLUSTER, "taskDefinition": DEFINITION, "count": count, "launchType": "EC2", "clientToken": client_token()})
 }
 
-/// Other values for each number.
+/// Returns tags whose values differ for each `number`.
 fn tags(count: usize, number: u64) -> Vec<Value> {
     let value = format!("{number:0>TAG_CHARS$}");
     let tag = |at| json!({"key": format!("note-{at}"), "value": value});

@@ -1,6 +1,6 @@
-//! `tests/soak`: a cluster under a steady mix of calls, for an hour as a rule, and what becomes of its nodes' memory.
+//! The soak test (`tests/soak`) keeps a cluster under steady load, for an hour by default, and checks the nodes' memory growth.
 //!
-//! Three nodes, agents whose containers are entries in a table, and calls that come at their own pace, whatever became of the others.
+//! The cluster has three nodes, and agents with a fake runtime. Calls are sent at a fixed rate, without waiting for earlier calls.
 
 mod application;
 mod load;
@@ -29,15 +29,15 @@ const INSTANCES: usize = 50;
 /// Connections of the callers, spread over the nodes.
 const CONNECTIONS: usize = 12;
 const MINUTE: Duration = Duration::from_secs(60);
-/// A soak of fewer minutes cannot wait until nodes have come to their bounds by themselves.
+/// A shorter soak ends before the nodes reach their default retention limits.
 const SHORT_MINUTES: u32 = 15;
-/// What nodes keep of their past in a short soak: they come to that within its first minute.
+/// The history limit in a short soak, which nodes reach within the first minute.
 const SHORT_HISTORY: [&str; 2] = ["--history-mib", "8"];
 
-/// What a soak is told.
+/// Options of the soak test.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How long.
+    /// The duration of the test.
     pub minutes: u32,
     /// Calls a second.
     pub rate: u32,
@@ -48,13 +48,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether nodes are brought to their bounds early: they keep less, and more is written with each call.
+    /// Whether to reach the retention limits early, by retaining less and writing more with each call.
     fn is_short(&self) -> bool {
         self.minutes < SHORT_MINUTES
     }
 }
 
-/// Loads a cluster and watches it. Gives whether all that has to hold does.
+/// Runs the soak test, and returns whether all checks passed.
 ///
 /// # Errors
 /// If the cluster does not serve.

@@ -1,36 +1,36 @@
-//! What a soak saw, minute by minute, and whether it holds.
+//! Records the soak test's results for each minute, and decides whether the test passed.
 
 use serde_json::{Value, json};
 
 use super::Options;
 use super::load::Calls;
 
-/// From here on a node's memory has to stay as it is: what it keeps for a while (its log, its history) has come to its bounds.
+/// From this minute on, a node's memory must be stable, because its log and history have reached their limits.
 const SETTLED_MINUTE: usize = 5;
-/// By how many percent it may grow from then on. Stopped tasks, which stay for an hour, take half of that.
+/// The allowed memory growth after `SETTLED_MINUTE`, in percent. Stopped tasks, retained for an hour, account for half of it.
 const GROWTH_MAX: f64 = 5.0;
-/// A short soak, whose nodes settle earlier, begins to compare after a third of its time. A minute's mean is a few percent off, by what has just been freed
-/// or not; what a node would keep without bounds, from the second minute to the fourth, is more than this.
+/// The allowed growth in a short soak, in percent, measured from a third of the way through. A minute's mean varies by a few
+/// percent, but unbounded retention would exceed this limit between minutes two and four.
 const SHORT_GROWTH_MAX: f64 = 15.0;
-/// Of a hundred calls that are due, so many have to be answered in their minute.
+/// The percentage of scheduled calls that must be answered within their minute.
 const RATE_MIN: f64 = 95.0;
-/// Of a thousand, so many may fail.
+/// The allowed number of failures per thousand calls.
 const FAILED_MAX: f64 = 1.0;
 
-/// The minutes so far.
+/// The results of the minutes so far.
 pub(super) struct Report {
     options: Options,
     nodes: Vec<String>,
-    /// Of each minute, what each node held, in MiB.
+    /// Memory use in MiB, indexed by minute and then by node.
     memory: Vec<Vec<f64>>,
     answered: u64,
     failed: u64,
     minutes: Vec<Value>,
-    /// Of the application.
+    /// The application checks that failed.
     pub(super) faults: Vec<String>,
 }
 
-/// Something that has to hold.
+/// One pass criterion and its result.
 struct Fact {
     text: String,
     holds: bool,
@@ -78,7 +78,7 @@ impl Report {
         }
     }
 
-    /// Prints what has to hold, and gives whether all of it does.
+    /// Prints each criterion, and returns whether all passed.
     pub(super) fn finish(self) -> bool {
         let facts = self.facts();
         let holds = facts.iter().all(|fact| fact.holds);
@@ -166,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    /// What a soak of one node comes to that holds so much memory in each minute and answers all calls.
+    /// Returns whether the growth check passes for one node with this memory use per minute.
     fn growth_holds(memory: &[f64]) -> bool {
         let mut report = Report::begin(&Options {
             minutes: u32::try_from(memory.len()).unwrap(),

@@ -1,4 +1,4 @@
-//! Agents and what befalls them: killed and back, their node gone, the whole control plane gone, lost for good.
+//! Tests failures around agents: an agent restarts, its node dies, the whole control plane dies, or the agent is lost permanently.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use quorate_tests::tools::{Operator, run};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-/// I13: connected again within five seconds; a leader's death may add an election.
+/// An agent must reconnect within five seconds. If the leader died, an election may add to that.
 const RECONNECT_LIMIT: Duration = Duration::from_secs(5);
 const ELECTION_LIMIT: Duration = Duration::from_secs(5);
 
-/// Short, so that the tests see it pass; longer than any election.
+/// The `lost-after` setting: short enough to expire during a test, but longer than any election.
 const LOST_AFTER: Duration = Duration::from_secs(5);
-/// How often an agent speaks; what Welcome tells it.
+/// The agent's heartbeat interval, as set by the `Welcome` message.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn a_killed_agent_adopts_its_processes_and_starts_none_twice() {
     let processes = cluster.task_processes();
     assert_eq!(processes.len(), 3);
 
-    // One ends while nobody looks: its exit code must be known all the same.
+    // A task exits while the agent is down. Its exit code must still be reported.
     cluster.kill_all_agents(&["a1"]).await;
     end(processes[0]);
     cluster.start("a1").expect("the agent starts again");
@@ -101,7 +101,7 @@ async fn an_agent_moves_to_another_node_within_seconds() {
     any.running(&tasks).await;
     let processes = cluster.task_processes();
 
-    // Whichever node an agent is connected to, one of the three is it.
+    // Trying all three nodes includes the node that the agent is connected to.
     for node in ["n1", "n2", "n3"] {
         let killed = Instant::now();
         cluster.kill(node).expect("a node can be killed");
@@ -135,7 +135,7 @@ async fn tasks_go_on_while_the_control_plane_is_gone() {
     for node in ["n1", "n2", "n3"] {
         cluster.kill(node).expect("a node can be killed");
     }
-    // Longer than an instance may be silent: but nobody was there to hear it.
+    // Wait longer than `lost-after`. This time must not count, because no node could receive heartbeats.
     holds(
         "the tasks' processes",
         LOST_AFTER + Duration::from_secs(1),
@@ -281,7 +281,7 @@ async fn elections_never_make_a_healthy_instance_lost() {
     any.running(&tasks).await;
     let processes = cluster.task_processes();
 
-    // Elections for longer than an instance may be silent.
+    // Keep forcing elections for longer than `lost-after`.
     let until = Instant::now() + 2 * LOST_AFTER;
     let mut elections = 0;
     while Instant::now() < until {

@@ -1,4 +1,4 @@
-//! Bad input at a follower: each has its exact error, none changes anything, none is our fault (5xx).
+//! Sends invalid requests to a follower. Each must get its exact error, never a 5xx, and must not change the state.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,9 +17,9 @@ async fn every_bad_request_has_its_error_and_changes_nothing() {
     let visible = visible(&cluster).await;
     let call = |operation: &str, body: &str| Request::ecs(&cluster, &follower, operation, body);
 
-    // Whether a thing is there is for the replicated state to say: these refusals may be entries of the log.
+    // Existence is checked against the replicated state, so these rejected requests may add log entries.
     unknown_things(&call);
-    // These never come so far.
+    // The following requests are rejected before they reach the log.
     let before = cluster.settled(&follower).await;
     malformed_bodies(&call);
     bad_signatures(&call);
@@ -40,7 +40,7 @@ async fn every_bad_request_has_its_error_and_changes_nothing() {
     assert!(cluster.living_nodes().count() == 3, "no node has ended");
 }
 
-/// All that these requests could have made or removed.
+/// Returns all resources that these requests could have created or deleted.
 async fn visible(cluster: &TestCluster) -> Vec<Value> {
     let any = cluster.any();
     let mut all = Vec::new();
@@ -63,7 +63,7 @@ fn refuses(request: &Request, status: u16, name: &str) {
     );
 }
 
-/// The answer to a request that was spoiled on its way is this refusal.
+/// Asserts that a corrupted request was rejected with the exception `name`.
 fn is_refused(answer: &Answer, name: &str) {
     assert_eq!(
         (answer.status, answer.exception().0.as_str()),
@@ -229,7 +229,7 @@ fn bad_times(call: &impl Fn(&str, &str) -> Request) {
     }
 }
 
-/// The operation's name is a header. Were it not signed, a signed list would be a deletion.
+/// The header that names the operation must be signed. Otherwise a signed list request could be replayed as a deletion.
 fn replays(call: &impl Fn(&str, &str) -> Request) {
     let list = call("ListClusters", "{}");
     let replayed =

@@ -1,11 +1,11 @@
-//! Capacity providers over the real API and a real agent: a task waits until an instance is there for it, and runs then.
+//! Tests capacity providers with a real agent: a task waits until its provider has an instance, and then runs.
 
 use quorate_tests::ecs::TASK_LIMIT;
 use quorate_tests::harness::{TestCluster, eventually, holds};
 use serde_json::json;
 use std::time::Duration;
 
-/// Longer than a leader takes to look at what waits, several times.
+/// Long enough for the leader to check the waiting tasks several times.
 const A_WHILE: Duration = Duration::from_secs(2);
 
 #[tokio::test]
@@ -29,7 +29,7 @@ async fn a_task_waits_for_its_provider_and_outlives_a_leader() {
     };
     holds("the task waits", A_WHILE, &waits).await;
 
-    // What waits is in the state, not in a leader's head.
+    // Waiting tasks are in the replicated state, so they survive a change of leader.
     let leader = cluster.the_leader().await;
     cluster.kill(&leader).expect("the leader can be killed");
     let others = cluster.the_leader().await;

@@ -1,5 +1,4 @@
-//! The chaos tool, as people use it: real experiments on machines of their own, what they leave to be read, and nothing else left behind however
-//! they end.
+//! Tests the chaos tool with real experiments on isolated machines. However a run ends, it must leave its results and nothing else.
 
 mod again;
 mod application;
@@ -16,10 +15,10 @@ use quorate_tests::harness::{built, quorate_binary};
 use quorate_tests::tools::run;
 use tempfile::TempDir;
 
-/// What the tool says while it goes on beside the test.
+/// The file that captures the tool's output when it runs in the background.
 const SAID: &str = "said";
 
-/// The folder of a test, in which the tool starts its clusters and leaves its runs. Both end with the test.
+/// A test's directory for the tool's clusters and results. Both are removed on drop.
 struct Ground(TempDir);
 
 impl Ground {
@@ -31,12 +30,12 @@ impl Ground {
         self.0.path()
     }
 
-    /// Where the tool has its cluster if nobody says so.
+    /// Returns the tool's default cluster directory.
     fn directory(&self) -> PathBuf {
         self.path().join("quorate-chaos")
     }
 
-    /// How a member of that cluster is, if there is one.
+    /// Returns the condition of a cluster member, if it exists.
     fn condition(&self, member: &str) -> Option<&'static str> {
         let cluster = Cluster::open(&self.directory()).ok()?;
         Some(cluster.member(member).ok()?.condition())
@@ -51,7 +50,7 @@ impl Ground {
         text.unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 
-    /// The tool with these words.
+    /// Builds a command that runs the tool with these arguments.
     fn tool(&self, words: &str) -> Command {
         let mut command = Command::new(built("QUORATE_CHAOS_BIN", "quorate-chaos"));
         command
@@ -63,7 +62,7 @@ impl Ground {
         command
     }
 
-    /// Runs the tool, which has to end with this code. Gives what it said.
+    /// Runs the tool, asserts its exit code, and returns its output.
     fn ends(&self, code: i32, words: &str) -> String {
         let output = self.tool(words).output().expect("the chaos tool starts");
         let Output {
@@ -85,7 +84,7 @@ impl Ground {
         command.spawn().expect("the chaos tool starts")
     }
 
-    /// Processes that were told of the folder, or work in it; disks and mounts of files in it; cgroups and rules of faults.
+    /// Lists leftovers: processes, disks and mounts that use the directory, and cgroups and rules created by faults.
     fn leftovers(&self) -> Vec<String> {
         let told = self.path().to_string_lossy().into_owned();
         let disks = run(
@@ -108,7 +107,7 @@ impl Ground {
     }
 }
 
-/// A test that fails in the middle leaves a cluster, which would go on without its folder.
+/// Stops the cluster of a failed test, which would otherwise keep running after its directory is deleted.
 impl Drop for Ground {
     fn drop(&mut self) {
         if self.directory().exists() {

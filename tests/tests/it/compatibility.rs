@@ -1,4 +1,4 @@
-//! The data directories and the backup that each release wrote open in this program, and it gives the answers that the release gave.
+//! Tests that this build opens the data directories and backups of each earlier release, and returns the same API responses.
 //!
 //! The archive of a1446a1 has three nodes (both log engines, a snapshot and later entries), their settings, a backup, keys that open nothing else, and
 //! the release's answers in `expected.json`. Its nodes use fixed ports, which are free in the test's own network namespace.
@@ -152,7 +152,7 @@ async fn assert_same_answers(folder: &Path, name: &str) {
         .await;
 }
 
-/// Equal, but for members that a later release adds.
+/// Compares two responses, ignoring fields that a later release added.
 fn contains(now: &Value, before: &Value) -> bool {
     match (now, before) {
         (Value::Object(_), Value::Object(before)) => before

@@ -1,4 +1,5 @@
-//! Real clients against a follower: each does the main job or what it was made for, and every answer is held against ECS's model.
+//! Runs real AWS clients against a follower. Each runs the basic workflow (the "main job") or its own use case, while a proxy
+//! (`Judge`) validates every response against the ECS API model.
 
 use std::path::Path;
 use std::process::Output;
@@ -57,7 +58,7 @@ async fn the_aws_cli_does_the_main_job_on_a_follower_with_containers() {
     }
 }
 
-/// A judge that finds nothing in whatever it is shown would let every test here pass.
+/// Tests the validator itself: if it accepted everything, all tests here would pass.
 #[test]
 fn the_judge_finds_each_mistake() {
     let script = client("shapes_check.py");
@@ -128,7 +129,7 @@ fn does_the_main_job(output: &Output) {
     assert!(printed.ends_with("main job done\n"), "{printed}{said}");
 }
 
-/// Deploys, scales, runs, and rolls back what does not come up: by what ecs-deploy says, and by what the service is then.
+/// Checks both the output of ecs-deploy and the resulting state of the service.
 #[tokio::test]
 async fn ecs_deploy_deploys_scales_runs_and_rolls_back_on_a_follower() {
     let cluster = TestCluster::start(|options| {
@@ -190,7 +191,8 @@ async fn before_a_follower(cluster: &TestCluster) -> Judge {
     Judge::before(cluster, &follower)
 }
 
-/// Cluster, definition, three tasks, waiters, stop, waiters; everything listed and described on the way.
+/// Runs the basic workflow: creates a cluster and a task definition, then runs and stops three tasks with waiters. Lists and
+/// describes each resource.
 fn the_main_job(cluster: &TestCluster, aws: &Aws) -> Vec<String> {
     let account = &cluster.identity().account;
 
@@ -327,7 +329,7 @@ fn running(aws: &Aws, tasks: &[String], definition: &str) {
     instances(aws, tasks);
 }
 
-/// What the tasks hold is what the instances miss, exactly.
+/// Checks that the instances' remaining resources fell by exactly what the tasks reserve.
 fn instances(aws: &Aws, tasks: &[String]) {
     let listed = aws.ecs(&["list-container-instances"]);
     let arns: Vec<&str> = listed["containerInstanceArns"]

@@ -56,7 +56,7 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// At the first node that lives. The tag is the size in MiB. Returns the name of the layer's file.
+/// Runs an image command against the first running node. The tag is the size in MiB. Returns the layer's file name.
 pub(crate) fn image(cluster: &TestCluster, command: &str, tag: &str) -> String {
     Operator::of(cluster).python("delivery/oci.py", &[command, "team/web", tag, tag])
 }

@@ -1,4 +1,4 @@
-//! `quorate dev`, as the newcomer meets it: it serves, the sample answers, Ctrl-C leaves nothing.
+//! Tests `quorate dev` as a new user runs it: the cluster starts, the sample service responds, and Ctrl-C cleans up everything.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -17,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// Three nodes, two agents and three sample tasks on a busy machine.
+/// The timeout for starting three nodes, two agents and three sample tasks on a busy machine.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const END_LIMIT: Duration = Duration::from_secs(60);
 
@@ -171,7 +171,7 @@ fn start(scratch: &Path, runtime: &str, engine: Option<&Engine>) -> Child {
         Some(engine) => dev.env("DOCKER_HOST", engine.host()),
         None => dev.arg("--task-network=off"),
     };
-    // Its own data directory is a temporary one; here we can see whether it goes.
+    // Put its temporary data directory where the test can check that it is deleted.
     dev.env("TMPDIR", scratch)
         .stdout(Stdio::piped())
         .stdin(Stdio::null())

@@ -1,5 +1,5 @@
-//! Machines are lost for good: most nodes at once, or all of them. What the product prints then is what brings the cluster back, and the tasks do not
-//! notice.
+//! Tests recovery from the permanent loss of most or all nodes. The commands that Quorate prints must restore the cluster without
+//! disturbing running tasks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,22 +12,22 @@ use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::Operator;
 use serde_json::{Value, json};
 
-/// A node looks around after five seconds without a leader; a busy machine is late.
+/// The timeout for the alarm. A node checks its peers after five seconds without a leader, or later on a busy machine.
 const ALARM_LIMIT: Duration = Duration::from_secs(60);
 /// Longer than a node tries to answer a call.
 const CALL_LIMIT: Duration = Duration::from_secs(45);
-/// The backups of the schedule, every second.
+/// The timeout for scheduled backups to appear. They run every second.
 const BACKUP_LIMIT: Duration = Duration::from_secs(60);
 const KEPT: usize = 2;
 
-/// Two nodes start, learn and vote.
+/// The timeout for two nodes to start, catch up and become voters.
 const JOIN_LIMIT: Duration = Duration::from_secs(90);
 
 /// Exit codes of the commands.
 const FAILED: i32 = 1;
 const DATA_DIR: i32 = 73;
 
-/// Tasks that run, and what they were before the disaster.
+/// The running tasks, as recorded before the disaster.
 struct Story {
     any: Ecs,
     definition: String,
@@ -70,7 +70,7 @@ impl Story {
     }
 }
 
-/// Two more nodes join the one that began anew, by the command of the runbook; then the cluster does without that one.
+/// Joins two nodes to the recovered node with the runbook's command, then checks that the cluster works without the recovered node.
 async fn others_join(cluster: &mut TestCluster, first: &str) {
     let operator = Operator::of(cluster);
     let mut joined = Vec::new();
@@ -100,13 +100,13 @@ fn data_dir(cluster: &TestCluster, node: &str) -> PathBuf {
     member.data_dir(cluster.directory())
 }
 
-/// The process is killed and its disk is gone.
+/// Kills the node and deletes its data.
 fn destroy(cluster: &mut TestCluster, node: &str) {
     cluster.kill(node).expect("a node can be killed");
     fs::remove_dir_all(data_dir(cluster, node)).expect("its data can be removed");
 }
 
-/// The words behind `quorate` in the line that tells the next step.
+/// Extracts the arguments of the `quorate` command that `text` suggests.
 fn printed_command(text: &str) -> Vec<String> {
     let (_, command) = text
         .rsplit_once(": quorate ")
@@ -137,7 +137,7 @@ async fn two_of_three_nodes_are_destroyed_and_the_printed_command_brings_the_clu
         destroy(&mut cluster, node);
     }
 
-    // Whoever is left says who is missing, and what to run.
+    // The surviving node reports which nodes are missing and which command to run.
     let addresses = cluster
         .member(&survivor)
         .expect("it is a member")
@@ -278,7 +278,7 @@ async fn every_node_is_destroyed_and_a_backup_begins_a_new_cluster() {
     let saved = json_of(&operator, &["backup", "save", &text(&file)]);
     assert_eq!(saved["keyFile"], Value::Null, "{saved}");
 
-    // What the backup does not know is stopped later.
+    // This task is not in the backup, so it is stopped after the restore.
     let late = story.any.run(&story.definition, 1).await;
     story.any.running(&late).await;
     the_schedule_is_kept(&kept, &story.any, &operator).await;
@@ -327,7 +327,7 @@ fn json_of(operator: &Operator, arguments: &[&str]) -> Value {
     serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{error}: {printed}"))
 }
 
-/// Each node keeps the newest of its own, and each of them is whole.
+/// Checks that each node retains its newest backups, and that each backup is complete.
 async fn the_schedule_is_kept(directory: &Path, ecs: &Ecs, operator: &Operator) {
     let list = || {
         let names = fs::read_dir(directory)
@@ -343,7 +343,7 @@ async fn the_schedule_is_kept(directory: &Path, ecs: &Ecs, operator: &Operator) 
         "every node has as many as it keeps",
         BACKUP_LIMIT,
         || async {
-            // Where nothing changes there is nothing to save.
+            // Change the state, because an unchanged state is not backed up again.
             ecs.register_sleeper("changing").await;
             let all = list().filter(|all| all.len() == 3 * KEPT)?;
             fs::copy(&all[0], &copy).ok()

@@ -1,5 +1,5 @@
-//! The stream of events on real nodes: read at one node while tasks run, and gone on with at another when the first is killed. Of each
-//! task every version is heard, once, in order.
+//! Tests that the event stream resumes at another node when the first node is killed. Every version of each task must arrive
+//! exactly once, in order.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,7 @@ fn tasks(ecs: &Ecs, after: Option<String>) -> Events {
     })
 }
 
-/// What was heard of each task: versions and statuses.
+/// The versions and statuses received for each task.
 #[derive(Debug, Default)]
 struct Heard(BTreeMap<String, Vec<(u64, String)>>);
 
@@ -38,7 +38,7 @@ impl Heard {
         heard.push((version, text(&detail["lastStatus"])));
     }
 
-    /// What the command has printed, but for a line that is not whole yet.
+    /// Parses the command's output, ignoring an incomplete last line.
     fn printed(text: &str) -> Self {
         let mut heard = Self::default();
         let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
@@ -109,7 +109,7 @@ async fn a_reader_misses_nothing_when_its_node_is_killed() {
         .spawn()
         .expect("it runs");
 
-    // A reader who knows one node only, and hears from it what others did.
+    // This reader knows only one node, and also gets changes made through other nodes.
     let mut first = tasks(&cluster.ecs(&[&leader]), Some("kept".to_owned()));
     let mut heard = Heard::default();
     let early = any.run(&definition, 3).await;
@@ -118,7 +118,7 @@ async fn a_reader_misses_nothing_when_its_node_is_killed() {
     heard.until_stopped(&mut first, &early[..1]).await;
     let point = first.point().expect("it has heard something").to_owned();
 
-    // And one who knows all, and goes on by itself.
+    // This reader knows all nodes, and fails over automatically.
     let mut follower = tasks(&any, Some(point.clone()));
     let late = any.run(&definition, 3).await;
     cluster.kill(&leader).expect("the leader can be killed");
@@ -129,7 +129,7 @@ async fn a_reader_misses_nothing_when_its_node_is_killed() {
     let rest = [&early[1..], &late[..]].concat();
     survivors.stop(&rest).await;
 
-    // Both hear the same: behind the same point, at whichever node.
+    // Every node returns the same events after the same cursor.
     let mut other = tasks(&cluster.ecs(&[&followers[0]]), Some(point.clone()));
     let mut twin = Heard(heard.0.clone());
     heard.until_stopped(&mut other, &rest).await;
@@ -150,7 +150,7 @@ async fn a_reader_misses_nothing_when_its_node_is_killed() {
     let ended = watch.try_wait().expect("it is our child");
     assert_eq!(ended, None, "it watches until it is interrupted");
 
-    // And all that is kept: the same again, to its end.
+    // Reading the retained history returns the same events again.
     let output = command(&cluster, &followers[0]).output();
     let output = timeout(Duration::from_secs(30), output).await;
     let output = output.expect("it ends by itself").expect("it runs");
@@ -158,7 +158,7 @@ async fn a_reader_misses_nothing_when_its_node_is_killed() {
     let printed = Heard::printed(&String::from_utf8_lossy(&output.stdout));
     assert_eq!(printed.0, heard.0);
 
-    // A point that no log has come to is refused, and so is one that is none.
+    // A cursor beyond the end of the log is rejected, and so is a malformed cursor.
     for after in ["999999999.1", "soon"] {
         let refused = tasks(&survivors, Some(after.to_owned())).next().await;
         let error = refused.expect_err("no such point");

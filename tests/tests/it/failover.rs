@@ -1,5 +1,5 @@
-//! The leader dies by kill -9 while clients run tasks: what was acknowledged exists once, every call is answered, and
-//! what ran before runs on. And leadership changes hands because somebody says so, which no call notices.
+//! Kills the leader while clients start tasks. Every call must get a response, every acknowledged task must exist exactly once,
+//! and running tasks must keep running. Also tests that a leadership transfer fails no call.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use tokio::time::Instant;
 
 const CLIENTS: usize = 8;
 
-/// Each client stops here at the latest, so that the machine has room for the tasks as real processes.
+/// The maximum number of calls per client, so that the machine can run all tasks as real processes.
 const CALLS_MAX: usize = 30;
 
-/// A call is repeated with its token until then; an election takes a second or two.
+/// How long a call is retried with the same client token. An election takes a second or two.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 const TRANSFERS: usize = 5;
@@ -110,7 +110,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_when_the_leader_is_killed() {
         longest.as_millis()
     );
 
-    // A list that was half read goes on where it was, under another leader.
+    // A pagination token stays valid under the new leader.
     let rest = page_of_instances(&cluster.ecs(&survivors), Some(&half["nextToken"])).await;
     assert_ne!(rest["containerInstanceArns"], half["containerInstanceArns"]);
     assert_eq!(rest.get("nextToken"), None, "there are two instances");
@@ -183,7 +183,7 @@ async fn run_tasks(
     calls
 }
 
-/// The tasks of the cluster are the acknowledged ones, no more and no fewer, and every token still gives its own.
+/// Checks that exactly the acknowledged tasks exist, and that each client token still returns its original task.
 async fn each_exists_exactly_once(ecs: &Ecs, calls: &[Acknowledged], steady: &[String]) {
     let expected: BTreeSet<&str> = calls
         .iter()
@@ -236,7 +236,7 @@ async fn no_call_fails_when_leadership_is_handed_over() {
             (answered.load(Ordering::Relaxed) >= before + BETWEEN).then_some(())
         })
         .await;
-        // Not by `ok`, which would hold up the callers.
+        // `ok` would block the callers.
         let transfer = operator.command(&["node", "transfer", next.trim_start_matches('n')]);
         let output = Command::from(transfer).output().await;
         let output = output.expect("the binary runs");
@@ -253,7 +253,7 @@ async fn no_call_fails_when_leadership_is_handed_over() {
     );
 }
 
-/// Writes at one node and reads back, and tries nothing twice; gives the longest time that an answer took.
+/// Writes to one node and reads back, without retries. Returns the longest latency.
 async fn call_once_each(
     ecs: Ecs,
     family: String,

@@ -1,4 +1,4 @@
-//! Every integration test of the project, in one binary, so that it is linked once. Each module is one promise.
+//! All integration tests, in one binary so that they are linked only once. Each module tests one feature or guarantee.
 #![expect(
     clippy::too_many_lines,
     reason = "a scenario reads best as one function"

@@ -1,5 +1,5 @@
-//! The control plane's nodes change under load, by the commands that people type: each is replaced by a new one with a newer program, then one loses
-//! its disk, and nobody who calls notices. What must not become a node is refused, and told what to do.
+//! Tests membership changes under load, through the CLI. Each node is replaced by one with a newer binary, then a node loses its
+//! disk, and clients must not be affected. Invalid attempts to join must be rejected with advice.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,13 +20,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 const WRITERS: usize = 3;
-/// A call is tried again until then; a hand-over takes a moment, an election a second or two.
+/// How long a call is retried. A leadership transfer is quick, and an election takes a second or two.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// A new node starts, learns and votes; an old one notices that it is out.
+/// The timeout for a new node to become a voter, or for an old node to notice its removal.
 const CHANGE_LIMIT: Duration = Duration::from_secs(90);
 /// Writes between two changes, so that each happens under load.
 const BETWEEN: usize = 30;
-/// What a process ends with whose node was removed.
+/// The exit code of a removed node.
 const REMOVED: i32 = 74;
 const CONFIG: i32 = 64;
 
@@ -60,7 +60,7 @@ async fn token(cluster: &TestCluster, at: &str, arguments: &[&str]) -> String {
     invited["token"].as_str().expect("a token").to_owned()
 }
 
-/// Calls to the nodes that live now.
+/// Returns a client of the running nodes.
 fn client(cluster: &TestCluster) -> Client {
     let living: Vec<&str> = cluster
         .living_nodes()
@@ -71,7 +71,7 @@ fn client(cluster: &TestCluster) -> Client {
         .expect("living nodes have addresses")
 }
 
-/// Makes one cluster after the other until nobody offers a client any more; gives their names and the longest wait for an answer.
+/// Creates ECS clusters until the client is withdrawn. Returns their names and the longest latency.
 async fn write(
     writer: usize,
     mut clients: watch::Receiver<Client>,
@@ -93,7 +93,7 @@ async fn write(
     (names, longest)
 }
 
-/// Writers at work, at whichever nodes they are offered.
+/// Background writers whose target nodes can be changed.
 struct Load {
     offer: watch::Sender<Client>,
     written: Arc<AtomicUsize>,
@@ -115,7 +115,7 @@ impl Load {
         }
     }
 
-    /// Offers the nodes that live now, and waits until more was written.
+    /// Points the writers at the running nodes, and waits for more writes.
     async fn goes_on(&self, cluster: &TestCluster) {
         self.offer.send_replace(client(cluster));
         let before = self.written.load(Ordering::Relaxed);
@@ -125,7 +125,7 @@ impl Load {
         .await;
     }
 
-    /// The names of all that was written.
+    /// Stops the writers, and returns the names of the ECS clusters that they created.
     async fn end(self) -> BTreeSet<String> {
         drop(self.offer);
         let (mut names, mut longest) = (BTreeSet::new(), Duration::ZERO);
@@ -142,7 +142,7 @@ impl Load {
     }
 }
 
-/// A new node takes the place of a living one, which ends by itself; gives the new one's name.
+/// Replaces a running node, which then exits. Returns the new node's name.
 async fn replace(cluster: &mut TestCluster, at: &str, old: &str) -> String {
     let token = token(cluster, at, &["replace", old.trim_start_matches('n')]).await;
     let new = cluster.join(&token).expect("a node more can be started");
@@ -282,7 +282,7 @@ async fn a_machine_that_must_not_join_is_told_what_to_do() {
     let output = server(&folder.path().join("half"), &join_with(half)).await;
     assert_refused(&output, join);
 
-    // Whoever has begun is somebody already.
+    // An initialized data directory already has a node identity.
     let begun = cluster.member("n1").expect("it is a member");
     let begun = begun.data_dir(cluster.directory());
     for arguments in [vec!["--init"], vec!["--join", &fresh]] {

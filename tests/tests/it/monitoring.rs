@@ -1,5 +1,5 @@
-//! Alerts and the dashboard, with a real Prometheus that watches a real cluster: every figure that they ask for is there, nobody is woken while all is
-//! well, and somebody is when a node dies.
+//! Tests the alerts and the dashboard with a real Prometheus. Every metric that they query must exist. No alert may fire on a
+//! healthy cluster, and an alert must fire when a node dies.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,7 @@ use quorate_chaos::cluster::{Cluster, ask};
 use quorate_tests::harness::{TestCluster, eventually};
 use serde_json::{Value, json};
 
-/// Rates need two looks, one a second; the machine is busy.
+/// The timeout for a query result on a busy machine. Rates need two scrapes, one second apart.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Prometheus' own port is 9090; above it nothing of ours listens.
 const PORTS: std::ops::Range<u16> = 9_190..9_290;
@@ -76,7 +76,7 @@ fn dashboard() -> Vec<String> {
     targets.map(fill).collect()
 }
 
-/// What an expression is about.
+/// Returns the metric names in a query.
 fn figures(query: &str) -> BTreeSet<String> {
     let words = query.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
     words
@@ -110,7 +110,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// A Prometheus that looks at every node once a second, with our alerts.
+/// A Prometheus that scrapes every node once a second and evaluates Quorate's alerts.
 struct Prometheus {
     process: Child,
     address: String,
@@ -176,7 +176,7 @@ impl Prometheus {
         .await;
     }
 
-    /// The rules, once each was looked at.
+    /// Waits until every rule has been evaluated, and returns the rules.
     async fn rules(&self) -> Vec<Value> {
         eventually("rules that were evaluated", LIMIT, || async {
             let data = self.get("/api/v1/rules").await?;

@@ -8,14 +8,14 @@ use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::Operator;
 use serde_json::json;
 
-/// `receivers.py`.
+/// The webhook and mail server that `receivers.py` runs.
 pub(crate) struct Receivers {
     file: PathBuf,
     _process: tokio::process::Child,
 }
 
 impl Receivers {
-    /// Also makes them the cluster's mail server and its recipients of alerts.
+    /// Starts the receivers, and configures the cluster to send mail and alerts to them.
     pub(crate) async fn start(cluster: &TestCluster) -> Self {
         let (file, operator) = (cluster.directory().join("received"), Operator::of(cluster));
         let mut command = tokio::process::Command::from(

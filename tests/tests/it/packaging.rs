@@ -1,5 +1,5 @@
-//! A node and an agent under systemd: their units, and what they tell whoever supervises them. How both work together on a machine is told by the
-//! runbook's test.
+//! Tests the systemd units of the node and the agent, and the notifications that both send to systemd. The `runbook` test runs
+//! them under a real systemd.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -12,9 +12,9 @@ use quorate_tests::harness::quorate_binary;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-/// From one word to the next, on a busy machine.
+/// The timeout for the next notification, on a busy machine.
 const WORD_LIMIT: Duration = Duration::from_secs(60);
-/// What `systemd-analyze security` may find exposed, in tenths. A service without any walls has 96.
+/// The highest allowed `systemd-analyze security` score, in tenths. A service without sandboxing scores 96.
 const EXPOSURE_MAX: &str = "20";
 
 #[test]
@@ -40,7 +40,7 @@ fn systemd_has_nothing_to_say_against_the_units() {
     analyze(folder.path(), &security);
 }
 
-/// Unknown settings are told on standard error, and are no failure.
+/// Runs `systemd-analyze`, which reports unknown settings on standard error without failing.
 fn analyze(folder: &Path, arguments: &[&str]) {
     let mut command = Command::new("systemd-analyze");
     let output = command.args(arguments).current_dir(folder).output();
@@ -79,7 +79,7 @@ fn says_how_it_is(arguments: &[&str]) {
     assert!(status.success(), "{status}");
 }
 
-/// A process, and the socket at which it speaks as to systemd.
+/// A process, and the socket that receives its systemd notifications.
 struct Supervised {
     process: Child,
     socket: UnixDatagram,

@@ -1,4 +1,4 @@
-//! kill -9 of every node at once: what was acknowledged is still there afterwards, and the nodes agree to the last bit.
+//! Kills all nodes at once with SIGKILL. After the restart, every acknowledged write must exist and all replicas must be identical.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_tests::harness::{TestCluster, eventually};
 use serde_json::json;
 
-/// Nodes that serve have applied the same entries a moment later.
+/// The timeout for all ready nodes to apply the same entries.
 const AGREE_LIMIT: Duration = Duration::from_secs(20);
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn all_nodes_killed_lose_nothing_acknowledged_and_agree() {
 async fn a_node_that_was_away_catches_up_and_agrees() {
     let mut cluster = TestCluster::start(|options| {
         options.agents = 0;
-        // So few that the node finds the entries it missed purged, and must be given a snapshot.
+        // Snapshot often, so that the entries that the node missed are purged and it needs a snapshot.
         options.node_arguments = vec!["--snapshot-every".to_owned(), "50".to_owned()];
     })
     .await;

@@ -1,4 +1,4 @@
-//! Services with real clients, real containers and real deaths: what is wanted runs, once, whatever happens to machines and leaders.
+//! Tests services with real clients and containers. The desired tasks must run, without duplicates, when machines and leaders die.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 const DESIRED: usize = 4;
-/// Of four tasks: at least three healthy, at most six there.
+/// At least three of the four tasks must stay healthy during a deployment.
 const MINIMUM_PERCENT: u32 = 75;
 const MAXIMUM_PERCENT: u32 = 150;
 const HEALTHY_MIN: u64 = 3;
 const PRESENT_MAX: u64 = 6;
 
-/// Short, so that the tests see it pass; longer than any election.
+/// The `lost-after` setting: short enough to expire during a test, but longer than any election.
 const LOST_AFTER: Duration = Duration::from_secs(5);
-/// How often an agent speaks; what Welcome tells it.
+/// The agent's heartbeat interval, as set by the `Welcome` message.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// A deployment in which a leader and a machine die: both of them found out, and every task healthy once more.
+/// The timeout for a deployment during which a leader and a machine die, including detection and recovery.
 const DEPLOYMENT_LIMIT: Duration = Duration::from_secs(120);
 const ROUNDS: u64 = 10;
 
@@ -100,7 +100,7 @@ async fn the_containers_of_a_dead_machine_are_replaced_and_run_once_when_it_retu
     for container in &doomed {
         let _ = run("docker", &["kill", container]);
     }
-    // Nobody replaces what may be alive.
+    // A task must not be replaced while it may still be running.
     let replaced = eventually(
         "every task runs on the other machine",
         LOST_AFTER + TASK_LIMIT,
@@ -180,7 +180,7 @@ async fn leaders_and_machines_that_die_in_a_deployment_double_nothing() {
     }
 }
 
-/// Containers that are healthy after five seconds, so that nobody has to wait for forty.
+/// Returns a definition whose containers are healthy after five seconds, which avoids the default wait of forty.
 fn definition(image: &str) -> Value {
     let check =
         json!({"command": ["CMD-SHELL", "true"], "interval": 5, "timeout": 2, "retries": 2});
@@ -191,7 +191,7 @@ fn definition(image: &str) -> Value {
     json!({"family": "web", "networkMode": "bridge", "containerDefinitions": [container]})
 }
 
-/// Not moved about when a machine returns: here a task more or less means something.
+/// Returns a service that is not rebalanced when a machine returns, because these tests count tasks exactly.
 fn service(name: &str, definition: &str) -> Value {
     json!({
         "cluster": CLUSTER, "serviceName": name, "taskDefinition": definition, "desiredCount": DESIRED,
@@ -207,7 +207,7 @@ fn update(aws: &Aws, change: &[&str]) {
     let _ = aws.ecs(&[&["update-service", "--service", "web"], change].concat());
 }
 
-/// Waits as a script does, and then looks closer than the waiter: it asks for tasks that run, and not for a deployment that is done.
+/// Runs the CLI's waiter, then checks further: the waiter requires running tasks, but not a completed deployment.
 async fn stable(aws: &Aws, definition: &str, count: u64) -> Value {
     let _ = aws.ecs(&["wait", "services-stable", "--services", "web"]);
     let service = eventually("the deployment is done", TASK_LIMIT, || async {

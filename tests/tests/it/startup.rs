@@ -1,4 +1,4 @@
-//! Starts that must fail: each says what is wrong and exits with its own code, and none harms what is there.
+//! Tests start-up failures. Each must explain the problem, exit with its specific code, and leave existing data intact.
 
 use std::fs;
 use std::net::TcpListener;
@@ -20,13 +20,13 @@ const DATA_DIR: i32 = 73;
 const DISK_HOLDS_LESS: i32 = 74;
 const PORT_TAKEN: i32 = 98;
 
-/// The guard file notes how far the log reaches once in a while, not with every entry; it has done so after this many.
+/// Enough entries for the guard file to record the end of the log, which it does only periodically.
 const ENTRIES_NOTED: usize = 150;
 
-/// Nodes tell each other what they hold about every second; a busy machine is late.
+/// Long enough for nodes to exchange their log positions, which they do about every second, even on a busy machine.
 const WITNESSED_AFTER: Duration = Duration::from_secs(4);
 
-/// A start that fails does so at once.
+/// The timeout for a failing start to exit.
 const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// Runs `quorate server` for a cluster of one, until it ends by itself.
@@ -36,7 +36,7 @@ async fn server(data_dir: &Path, arguments: &[&str]) -> Output {
     unsaid_server(data_dir, &[first, arguments].concat()).await
 }
 
-/// The same, without a word of what the node is to be.
+/// Runs `quorate server` until it exits, without saying whether to create or join a cluster.
 async fn unsaid_server(data_dir: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(quorate_binary());
     command.args(["server", "--data-dir"]).arg(data_dir);
@@ -203,7 +203,7 @@ async fn a_second_process_on_one_data_directory() {
     assert_ends(&output, DATA_DIR, &[&a1.to_string_lossy()]);
 }
 
-/// A disk that lost its log, or came back from an old copy, must not vote: it would break promises it no longer knows.
+/// A node whose log was lost or restored from an old copy must not vote, because it has forgotten what it acknowledged.
 #[tokio::test]
 async fn a_disk_that_holds_less_than_it_promised() {
     for engine in ["sled", "segments"] {
@@ -227,14 +227,14 @@ async fn a_disk_that_holds_less_than_it_promised() {
         for _ in 0..ENTRIES_NOTED {
             any.register_sleeper("after").await;
         }
-        // The others hear about every second what it holds.
+        // Wait until the other nodes have learned this node's log position.
         sleep(WITNESSED_AFTER).await;
         cluster.kill(&follower).expect("a follower can be killed");
         restore_log(&old_copy, &data);
         expect_refusal(&mut cluster, &follower, engine).await;
         any.register_sleeper("the-others-serve").await;
 
-        // Guard and all: only the others can tell.
+        // The guard file is rolled back too, so only the other nodes can detect the loss.
         fs::remove_dir_all(&data).expect("the data can be removed");
         copy(&old_copy, &data);
         expect_refusal(&mut cluster, &follower, engine).await;
@@ -267,7 +267,7 @@ async fn expect_refusal(cluster: &mut TestCluster, node: &str, engine: &str) {
     assert_eq!(code, Some(DISK_HOLDS_LESS), "{engine}: {log}");
 }
 
-/// Does what a refused node says: its machine comes back as another node, with an empty directory, and three vote again.
+/// Follows the advice in the error: the machine rejoins as a new node with an empty directory, which restores three voters.
 async fn follow_the_advice(cluster: &mut TestCluster, refused: &str) {
     let id = refused.trim_start_matches('n');
     let invited = Operator::of(cluster).ok(&["node", "replace", id, "--output", "json"]);

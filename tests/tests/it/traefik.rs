@@ -1,4 +1,4 @@
-//! Traefik, as it is, finds a service's tasks through the API of a follower and routes HTTP to them.
+//! Tests that an unmodified Traefik discovers a service's tasks through a follower's API and routes HTTP to them.
 
 use std::net::TcpListener;
 use std::process::Stdio;

@@ -1,5 +1,5 @@
-//! A cluster under load gets a new program, node by node, with a step back on the way: every call is answered, the state's version rises when
-//! all nodes know it and not before, and from then on the old program is refused.
+//! Tests a rolling upgrade under load, including the rollback of one node. Every call must get a response. The state version must
+//! rise only when all nodes support it, and after that the old binary must be rejected.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use crate::load::Load;
 
-/// Nodes record what they know as they start, and the leader looks about every second.
+/// The timeout for the state version to rise. Nodes record their supported version at start-up, and the leader checks about every second.
 const RISE_LIMIT: Duration = Duration::from_secs(30);
-/// The exit code of a node whose disk is not for its program.
+/// The exit code of a node whose data is incompatible with its binary.
 const DISK: i32 = 74;
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     let (old, new) = (quorate_binary(), next_binary());
     let mut cluster = TestCluster::start(|options| {
         options.agents = 1;
-        // So few that nodes of both programs are given each other's snapshots, and start from their own.
+        // Snapshot often, so that old and new nodes exchange snapshots and restart from their own.
         options.node_arguments = vec!["--snapshot-every".to_owned(), "100".to_owned()];
     })
     .await;
@@ -54,7 +54,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     assert_eq!(ids(&plan["heldBackBy"]), behind, "{plan}");
     run(&mut cluster, &order[1], &new).await;
 
-    // The last one stops and hands leadership over; a new program leads, and an old one is still known to be there.
+    // The last old node stops and transfers leadership. The new leader still counts it as a member with the old version.
     let last = &order[2];
     cluster.stop(last).expect("a node stops when it is told to");
     let refused = rehearse(&cluster, &order[0])
@@ -306,7 +306,7 @@ async fn secure(cluster: &mut TestCluster, program: &Path) -> Ecs {
     https()
 }
 
-/// Restarts a node in order, with this program, and waits until it serves.
+/// Restarts a node gracefully with this binary, and waits until it is ready.
 async fn run(cluster: &mut TestCluster, node: &str, program: &Path) {
     cluster.stop(node).expect("a node stops when it is told to");
     cluster.install(node, program).expect("it is a member");
@@ -314,7 +314,7 @@ async fn run(cluster: &mut TestCluster, node: &str, program: &Path) {
     cluster.serve().await;
 }
 
-/// Writes what only the new program knows.
+/// Makes a write that only the new version supports.
 async fn rehearse(cluster: &TestCluster, node: &str) -> Result<Value, ClientError> {
     let ecs = cluster.ecs(&[node]);
     ecs.client()

@@ -1,4 +1,4 @@
-//! What people ask before and after: `quorate why` names the instance that a task really has, `quorate plan drain` foretells what the drain does.
+//! Tests that `quorate why` names a task's actual instance, and that `quorate plan drain` predicts what the drain does.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -97,14 +97,14 @@ fn why_and_plan(plan: &Value, action: &str) -> BTreeMap<String, usize> {
     by_instance(moves.iter().filter(|one| one["action"] == action))
 }
 
-/// The command line of people who call this cluster.
+/// Runs the `quorate` CLI against the test cluster.
 struct Shell {
     endpoint: String,
     keys: KeyPair,
 }
 
 impl Shell {
-    /// One that calls a follower.
+    /// Configures the CLI to call a follower.
     async fn of(cluster: &TestCluster) -> Self {
         let follower = cluster.followers().await.remove(0);
         let member = cluster.member(&follower).expect("it is a member");

@@ -1,4 +1,4 @@
-//! What is asked, of moto and of Quorate in the same words, and what an answer has to say.
+//! The requests that the `api` benchmark sends to both moto and Quorate, and the checks on their responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::harness::eventually;
 const DEFINITION: &str = "bench";
 const SERVICE: &str = "web";
 
-/// Tasks that run before anything is measured, and how many one call starts.
+/// The number of tasks that are started before the measurement.
 const TASKS: usize = 3000;
 const TASKS_A_CALL: usize = 10;
 
-/// Of the service, beside them.
+/// The number of tasks in the service, in addition to `TASKS`.
 const SERVICE_TASKS: u64 = 10;
 const AT_REST_LIMIT: Duration = Duration::from_secs(120);
 
-/// ListTasks' own limit, and what it gives when nothing is said.
+/// The maximum and default page size of ListTasks.
 const PAGE: usize = 100;
 
 /// One of the operations that are measured.
@@ -57,7 +57,7 @@ impl Call {
         }
     }
 
-    /// The member of the answer that has what was asked for, and how much of it there must be at least: moto knows no pages.
+    /// Returns the response field that holds the results, and its minimum length. It is a minimum because moto does not paginate.
     fn expects(self) -> (&'static str, usize) {
         match self {
             Self::DescribeServices => ("services", 1),
@@ -67,13 +67,13 @@ impl Call {
     }
 }
 
-/// Connections to one side, which holds what is asked about.
+/// Connections to moto or Quorate, after the test data has been created there.
 pub(in crate::bench) struct Caller {
     clients: Arc<[Client]>,
     tasks: Arc<[String]>,
 }
 
-/// One operation, of one side.
+/// An operation for the load generator to repeat against one system.
 pub(in crate::bench) struct Asked {
     call: Call,
     clients: Arc<[Client]>,
@@ -81,7 +81,7 @@ pub(in crate::bench) struct Asked {
 }
 
 impl Caller {
-    /// Makes a definition, the tasks, and a service of ten more; waits for what has to come first.
+    /// Creates a task definition, the standalone tasks, and a service of ten more tasks.
     pub(in crate::bench) async fn prepared(clients: Vec<Client>) -> Result<Self> {
         let container =
             json!({"name": "main", "image": "bench", "memory": 4, "cpu": 1, "essential": true});
@@ -119,7 +119,7 @@ impl Caller {
         })
     }
 
-    /// Waits until everything runs and nothing is reported any more. moto's tasks run from the start.
+    /// Waits until all tasks run, so that agents have nothing left to report. moto's tasks run immediately.
     pub(in crate::bench) async fn at_rest(&self) {
         let client = &self.clients[0];
         eventually("all tasks run", AT_REST_LIMIT, || async {

@@ -1,8 +1,7 @@
-//! `api`: calls of the public API, signed and checked, beside moto's server, the emulator of ECS that people test with; and linearizable
-//! reads of tasks beside etcd's.
+//! The `api` benchmark compares signed API calls with moto, a popular ECS emulator, and linearizable task reads with etcd's reads.
 //!
-//! Both sides hold the same: a cluster of 3,000 running tasks and a service. Neither runs containers: moto has none, and our instances are
-//! agents whose containers are entries in a table (`fleet`). What they report is replicated like any other report.
+//! moto and Quorate each hold 3,000 running tasks and a service. Neither runs containers: Quorate's agents use the fake runtime
+//! in `fleet`. Their reports are replicated as usual.
 
 pub(super) mod calls;
 mod moto;
@@ -21,28 +20,28 @@ use super::steady::Arena;
 use super::target::{Api, Operation};
 use crate::fleet::Fleet;
 
-/// What the goals are stated for.
+/// The number of concurrent clients at which the goals apply.
 pub(super) const CLIENTS: usize = 16;
 
 /// Instances that the tasks are spread over.
 pub(super) const INSTANCES: usize = 200;
 
-/// For etcd, the number of clients at which connections are shared out.
+/// The number of connections that etcd's clients share.
 const CONNECTIONS: usize = 16;
 
 const CALL_LIMIT: Duration = Duration::from_secs(30);
 
-/// What is asked for beside moto, and how many times its rate must be reached.
+/// The calls compared with moto, each with the multiple of moto's rate that Quorate must reach.
 const BESIDE_MOTO: [(Call, f64); 3] = [
     (Call::DescribeServices, 20.0),
     (Call::ListTasks, 100.0),
     (Call::RunTask, 10.0),
 ];
 
-/// Calls of the public API beside moto's server and etcd. Gives whether every goal is met.
+/// Runs the benchmark, and returns whether every goal is met.
 ///
 /// # Errors
-/// If one of the three does not serve.
+/// If Quorate, moto or etcd does not become ready.
 pub async fn api(options: &Options) -> Result<bool> {
     let arena = Arena::start(options).await?;
     arena.fill().await?;

@@ -1,4 +1,4 @@
-//! moto's server, one process, as it is installed: what people test ECS code against.
+//! Runs moto, a popular AWS emulator, as a single server process for the `api` benchmark.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -17,10 +17,10 @@ use crate::harness::eventually;
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
-/// Each has 7,482 MiB, of which a task takes 4; moto fills one after the other.
+/// The number of instances. Each has 7,482 MiB and a task needs 4 MiB. moto fills them in order.
 const INSTANCES: usize = 20;
 
-/// The server. It ends when it is dropped.
+/// A moto server process, which is killed on drop.
 pub(super) struct Moto {
     port: u16,
     child: Child,
@@ -29,7 +29,7 @@ pub(super) struct Moto {
 }
 
 impl Moto {
-    /// Starts it and gives it instances to place tasks on.
+    /// Starts the server and registers instances to place tasks on.
     pub(super) async fn start() -> Result<Self> {
         let python = PathBuf::from(
             std::env::var_os("QUORATE_MOTO_PYTHON")
@@ -39,7 +39,7 @@ impl Moto {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let folder = tempfile::tempdir()?;
         let log = File::create(folder.path().join("moto.log"))?;
-        // It dies with the benchmark, however that ends.
+        // setpriv makes the server exit when the benchmark does, even after a crash.
         let child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .arg(&python)
@@ -84,7 +84,7 @@ impl Moto {
         self.child.id()
     }
 
-    /// Connections of their own.
+    /// Returns `count` clients that do not share connections.
     pub(super) fn clients(&self, count: usize) -> Result<Vec<Client>> {
         (0..count).map(|_| self.client()).collect()
     }
@@ -103,13 +103,13 @@ impl Moto {
 
 impl Drop for Moto {
     fn drop(&mut self) {
-        // It may have ended by itself, and that is as good.
+        // Ignore the error: the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// moto registers instances of its own EC2 only.
+/// Creates instances in moto's emulated EC2, because its ECS registers no others.
 fn machines(python: &PathBuf, port: u16) -> Result<Vec<String>> {
     const START: &str = r#"
 import sys, boto3

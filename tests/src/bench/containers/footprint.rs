@@ -1,4 +1,5 @@
-//! `footprint`: the CPU and memory of one machine's orchestrator, idle and with 50 tasks. Each runs alone with the engine.
+//! The `footprint` benchmark measures the CPU and memory use of Quorate, Swarm and Nomad on one machine, idle and with 50 tasks.
+//! Only one orchestrator runs at a time.
 
 use std::fs;
 use std::time::Duration;
@@ -14,7 +15,8 @@ const TASKS: usize = 50;
 const NAME: &str = "footprint";
 const ENGINE: [&str; 2] = ["dockerd", "containerd"];
 
-/// Of the processes with these names in this network namespace: hundredths of a second of CPU time, with that of children that have ended, and the proportional set size in MiB.
+/// Returns the CPU time and proportional set size (MiB) of the named processes in this network namespace. CPU time is in
+/// hundredths of a second and includes exited children.
 fn usage(names: &[&str]) -> Result<(f64, f64)> {
     let own_network = fs::read_link("/proc/self/ns/net")?;
     let each = fs::read_dir("/proc")?.flatten().filter_map(|entry| {

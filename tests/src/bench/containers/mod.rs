@@ -1,5 +1,7 @@
-//! `containers`: from the call to N real containers that run, beside Docker Swarm, Nomad and `docker run` four at a time: one engine,
-//! one image, in turns. A container counts from the moment that its control plane says it runs.
+//! The `containers` benchmark measures the time from an API call until N real containers run.
+//!
+//! Quorate, Docker Swarm, Nomad and `docker run` (four at a time) take turns on the same engine and image. A container counts as
+//! started when its control plane reports it as running.
 
 mod footprint;
 mod nomad;
@@ -25,27 +27,27 @@ use nomad::Nomad;
 use quorate::Quorate;
 use swarm::Swarm;
 
-/// What `tests/needs.sh` builds; it sleeps for an hour.
+/// The test image that `tests/needs.sh` builds. Its containers sleep for an hour.
 const IMAGE: &str = "quorate-test/busybox";
 const COMMAND: [&str; 2] = ["sleep", "3600"];
 
-/// How often a control plane is asked.
+/// How often a control plane is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
-/// No control plane takes as long for a hundred containers, nor an engine to remove them.
+/// A generous timeout for starting or removing a hundred containers.
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// One service of one control plane.
+/// The start-up times of one service on one control plane.
 #[derive(Clone, Debug, Serialize)]
 struct Sample {
     who: &'static str,
     containers: usize,
-    /// Until the first of them ran.
+    /// Seconds until the first container ran.
     first_s: f64,
-    /// Until all of them ran.
+    /// Seconds until all containers ran.
     all_s: f64,
 }
 
-/// Starts services of both, and containers by hand, in turns. Gives whether every goal is met.
+/// Runs the benchmark, and returns whether every goal is met.
 ///
 /// # Errors
 /// If the engine, the swarm or the cluster does not serve.
@@ -109,7 +111,7 @@ async fn measure(
     Ok(samples)
 }
 
-/// Looks until as many run as are wanted.
+/// Polls until the desired number of containers run.
 async fn watch<F: Future<Output = Result<usize>>>(
     who: &'static str,
     containers: usize,
@@ -139,7 +141,7 @@ async fn watch<F: Future<Output = Result<usize>>>(
     }
 }
 
-/// Waits until the engine has no container with this label, so that nobody pays for the end of another's.
+/// Waits until the engine has no container with this label, so that cleanup does not slow the next measurement.
 async fn none_left(engine: &Docker, whose: &str, label: &str) -> Result<()> {
     let filters = HashMap::from([("label", vec![label])]);
     let options = ListContainersOptionsBuilder::default()
@@ -169,7 +171,7 @@ fn print(sample: &Sample) {
     );
 }
 
-/// The median of the rounds' ratios of a figure, ours over another's.
+/// Divides Quorate's result by another system's in each round, and returns the median.
 fn ratio(
     samples: &[Sample],
     whose: &'static str,

@@ -1,4 +1,4 @@
-//! A peer: one Nomad agent, as server and client, with its state on disk.
+//! Runs Nomad for comparison: one agent that is both server and client, with its state on disk.
 
 use std::process::Stdio;
 
@@ -15,7 +15,7 @@ use crate::tools::{run, tool};
 
 pub(super) const LABEL: &str = "com.hashicorp.nomad.alloc_id";
 const ADDRESS: &str = "127.0.0.1:4646";
-/// It asks no cloud's metadata service, no Consul and no update server.
+/// Configures Nomad not to contact cloud metadata services, Consul or the update server.
 const CONFIGURATION: &str = r#"
 bind_addr = "127.0.0.1"
 disable_update_check = true
@@ -67,7 +67,7 @@ impl Nomad {
     pub(super) async fn start() -> Result<Self> {
         let folder = tempfile::tempdir()?;
         std::fs::write(folder.path().join("nomad.hcl"), CONFIGURATION)?;
-        // It always pulls the tag `latest`.
+        // Use another tag, because Nomad always pulls `latest`.
         let _ = run("docker", &["tag", IMAGE, &format!("{IMAGE}:local")]);
         let process = Command::new(tool("QUORATE_NOMAD", "nomad"))
             .args(["agent", "-config=nomad.hcl", "-data-dir"])

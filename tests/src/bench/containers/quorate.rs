@@ -1,4 +1,4 @@
-//! Ours: three nodes and an agent on the same engine, asked as any client asks.
+//! Runs Quorate for the container benchmarks: one or three nodes and a Docker agent, driven through the public API.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ use crate::ecs::CLUSTER;
 const SERVING_LIMIT: Duration = Duration::from_secs(60);
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 
-/// The agent puts it on every container.
+/// A label that the agent puts on every container.
 const LABEL: &str = "org.quorate.instance-id";
 const DEFINITION: &str = "bench";
 
-/// The cluster. It ends when it is dropped.
+/// A Quorate cluster, which is stopped on drop.
 pub(super) struct Quorate {
     client: Client,
     _cluster: Cluster,
-    // After the cluster, which must have ended before its folder goes.
+    // Declared after the cluster, so that the cluster stops before its directory is deleted.
     _folder: TempDir,
 }
 
@@ -36,7 +36,7 @@ impl Quorate {
             wanted.nodes = 1;
         }
         wanted.runtime = Runtime::Docker;
-        // Nobody reads the logs of what has ended.
+        // Remove stopped containers immediately: the benchmark does not read their logs.
         wanted.agent_arguments = ["--cleanup-wait", "0s"].map(str::to_owned).to_vec();
         wanted
             .agent_arguments
@@ -61,7 +61,7 @@ impl Quorate {
         })
     }
 
-    /// The label by which the engine knows its containers.
+    /// The Docker label that identifies Quorate's containers.
     pub(super) fn label(&self) -> &'static str {
         LABEL
     }

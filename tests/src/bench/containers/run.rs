@@ -1,4 +1,4 @@
-//! Containers by hand: `docker run`, four at a time. As fast as the engine goes.
+//! Starts containers with plain `docker run`, four at a time, to measure the speed of the engine alone.
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use super::{COMMAND, IMAGE, Sample, none_left};
 const LABEL: &str = "org.quorate.bench";
 const AT_A_TIME: usize = 4;
 
-/// Starts them, and gives how long it took.
+/// Starts the containers, and returns how long that took.
 pub(super) async fn start(containers: usize) -> Result<Sample> {
     let begin = move || -> Result<Sample> {
         let began = Instant::now();
@@ -45,7 +45,7 @@ pub(super) async fn start(containers: usize) -> Result<Sample> {
     spawn_blocking(begin).await?
 }
 
-/// Removes them.
+/// Removes the containers that `start` created.
 pub(super) async fn end(engine: &Docker) -> Result<()> {
     spawn_blocking(|| {
         let listed = docker(&[

@@ -1,4 +1,4 @@
-//! The peer: Docker's own Swarm, one node, as the engine brings it.
+//! Runs a single-node Docker Swarm for comparison.
 
 use std::collections::HashMap;
 
@@ -13,18 +13,18 @@ use tokio::time::Instant;
 
 use super::{COMMAND, IMAGE, Sample, none_left, watch};
 
-/// The engine puts it on the containers of services.
+/// A label that Docker puts on the containers of Swarm services.
 const LABEL: &str = "com.docker.swarm.service.name";
-/// An end that nobody measures need not be gentle.
+/// The grace period is minimal because shutdown is not measured.
 const STOP_GRACE_NS: i64 = 1_000_000;
 
-/// A swarm of this engine alone.
+/// A swarm whose only node is the local engine.
 pub(super) struct Swarm<'a> {
     engine: &'a Docker,
 }
 
 impl<'a> Swarm<'a> {
-    /// Makes one of the engine.
+    /// Puts the engine into swarm mode.
     pub(super) async fn start(engine: &'a Docker) -> Result<Self> {
         let info = engine.info().await.context("ask the Docker engine")?;
         let state = info.swarm.and_then(|swarm| swarm.local_node_state);
@@ -86,7 +86,7 @@ impl<'a> Swarm<'a> {
         Ok(states.filter(|state| *state == TaskState::RUNNING).count())
     }
 
-    /// Leaves the engine as it was.
+    /// Takes the engine out of swarm mode.
     pub(super) async fn end(self) -> Result<()> {
         let options = LeaveSwarmOptionsBuilder::default().force(true).build();
         let left = self.engine.leave_swarm(Some(options)).await;

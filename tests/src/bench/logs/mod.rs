@@ -1,4 +1,5 @@
-//! `logs`: collecting beside `docker logs -f`, the delay of a line, searching beside `zstd -dc | grep`, and writes during a flood.
+//! The `logs` benchmark compares log collection with `docker logs -f`, and search with `zstd -dc | grep`. It also measures the
+//! delivery delay of a line, and API write latency during a flood of logs.
 
 mod search;
 
@@ -21,7 +22,7 @@ use crate::tools::{Operator, run};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const DEFINITION: &str = "bench";
-/// As the agent sets it.
+/// The log rotation options that the agent also uses.
 const ROTATION: [&str; 2] = ["--log-opt=max-size=20m", "--log-opt=max-file=5"];
 
 fn now_ms() -> i64 {
@@ -96,7 +97,7 @@ fn start_in_docker(script: &str) -> String {
     .to_owned()
 }
 
-/// From the time that the engine gave each line.
+/// Returns the longest delay from a line's Docker timestamp until `quorate logs -f` prints the line.
 async fn longest_delay_ms(cluster: &Cluster, ecs: &Ecs) -> Result<f64> {
     let task = start(
         ecs,

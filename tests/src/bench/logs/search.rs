@@ -19,7 +19,7 @@ const GROUP: &str = "search";
 /// 250 KB: the size of an agent's block.
 const BATCH_LINES: usize = 2_000;
 const LINE_BYTES: usize = 125;
-/// One batch in a hundred has a line with it.
+/// The search term, which occurs in one batch out of a hundred.
 const TERM: &str = "OutOfMemoryError";
 const RECENT_LINES: usize = 500;
 

@@ -59,7 +59,7 @@ async fn measure(options: &Options) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// One TCP stream between tasks on a1 and a2, in turns with one over a plain vxlan link between the two machines.
+/// Compares TCP throughput between tasks on a1 and a2 with a plain vxlan link between the same machines.
 fn throughput(hosts: &Hosts, db: &Value, app: &Value, rounds: usize) -> Result<Vec<Figure>> {
     let (a1, a2) = (hosts.cluster.machine("a1")?, hosts.cluster.machine("a2")?);
     for (machine, peer, own) in [(a1, a2.address, "192.0.2.1"), (a2, a1.address, "192.0.2.2")] {
@@ -100,7 +100,7 @@ fn throughput(hosts: &Hosts, db: &Value, app: &Value, rounds: usize) -> Result<V
     ])
 }
 
-/// The same stream to the service's stable address, in turns with one to its task.
+/// Compares TCP throughput to a service's stable address with throughput directly to its task.
 async fn stable_throughput(
     hosts: &Hosts,
     db: &Value,
@@ -126,7 +126,7 @@ async fn stable_throughput(
     .at_least(0.9))
 }
 
-/// Gbit/s over two seconds.
+/// Runs iperf3 for two seconds, and returns Gbit/s.
 fn iperf(mut server: Command, mut client: Command, address: &str) -> Result<f64> {
     let mut server = server
         .args([
@@ -138,7 +138,7 @@ fn iperf(mut server: Command, mut client: Command, address: &str) -> Result<f64>
         ])
         .stdout(Stdio::piped())
         .spawn()?;
-    // It prints its first line when it listens.
+    // The server prints its first line once it is listening.
     server
         .stdout
         .as_mut()

@@ -1,4 +1,4 @@
-//! What one task's change costs a real agent, as agents without containers fill the cluster.
+//! Measures the work that a real agent does for one task change as the cluster grows. Agents with fake runtimes hold the other tasks.
 
 use std::fs;
 use std::time::Duration;

@@ -21,7 +21,7 @@ fn time_s(value: &Value) -> f64 {
     value.as_f64().unwrap_or(f64::NAN)
 }
 
-/// From sending the call that lets `other` ping `db`, to the first reply. The slowest of the rounds.
+/// Measures the time from the call that lets `other` ping `db` to the first reply. Reports the slowest round.
 pub(super) fn rule_change(
     hosts: &Hosts,
     db: &Value,
@@ -57,7 +57,7 @@ pub(super) fn rule_change(
     .at_most(2000.0))
 }
 
-/// From a task's `startedAt` until all three machines have answered with its address. The slowest of the rounds.
+/// Measures the time from a task's `startedAt` until DNS on all three machines returns its address. Reports the slowest round.
 pub(super) async fn dns(hosts: &Hosts, rounds: usize) -> Result<Figure> {
     let mut gateways = Vec::new();
     for agent in ["a1", "a2", "a3"] {
@@ -88,7 +88,8 @@ pub(super) async fn dns(hosts: &Hosts, rounds: usize) -> Result<Figure> {
     .at_most(1000.0))
 }
 
-/// `createdAt` to `startedAt` of `awsvpc` tasks on a1, in turns with tasks on a3, which leaves the task network for this.
+/// Compares the start time (`createdAt` to `startedAt`) of `awsvpc` tasks on a1 with tasks on a3, which is first taken off the
+/// task network.
 pub(super) async fn set_up(hosts: &mut Hosts, rounds: usize) -> Result<Vec<Figure>> {
     hosts.cluster.reconfigure("a3", |arguments, _| {
         arguments.push("--task-network=off".to_owned());

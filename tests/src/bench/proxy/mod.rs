@@ -1,4 +1,4 @@
-//! `proxy`: Quorate's load balancer beside nginx and HAProxy, under wrk on loopback.
+//! The `proxy` benchmark compares Quorate's load balancer with nginx and HAProxy, using wrk on loopback.
 
 mod servers;
 
@@ -140,7 +140,7 @@ fn wrk(server: &Server, scheme: &str, port: u16, seconds: u32) -> Result<Run> {
     })
 }
 
-/// Each connection has had one request.
+/// Returns the server's resident memory with many idle connections, each of which has served one request.
 fn idle_memory(server: &Server) -> Result<f64> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(

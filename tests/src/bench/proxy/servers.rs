@@ -17,7 +17,7 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) struct Server {
     pub(super) name: &'static str,
-    /// Plain HTTP and HTTPS. Quorate's third has 1,000 rules, and its first one.
+    /// The HTTP port, the HTTPS port, and a port on which Quorate has 1,000 rules instead of one rule.
     pub(super) ports: [u16; 3],
     child: Child,
 }
@@ -221,7 +221,7 @@ impl Setup {
             let listener = json!({"ListenerArn": format!("arn/{port}"), "LoadBalancerArn": "arn/b", "Port": port, "Protocol": protocol, "Certificates": certificates,
                 "DefaultActions": [], "CreatedAt": 0, "Attributes": {}});
             entries.push((port.to_string(), Value::ListenerJson(listener.to_string())));
-            // Half are by host and half by path. Requests match the last.
+            // Half of the rules match by host and half by path. Requests match the last rule.
             entries.extend((1000 - rules..1000).map(|number| {
                 let condition = match number % 2 {
                     0 => json!({"Field": "host-header", "Values": [format!("*.site{number}.test")], "HostHeaderConfig": {"Values": [format!("*.site{number}.test")]}}),

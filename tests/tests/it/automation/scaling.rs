@@ -84,7 +84,7 @@ async fn counts(policy: [&str; 2]) -> (Vec<u64>, String) {
     };
     let load = load(address.clone());
     until("web scales out", |count| count > 1).await;
-    // Longer than a scale-in looks back.
+    // Wait longer than the scale-in evaluation window.
     tokio::time::sleep(Duration::from_secs(90)).await;
     drop(load);
     until("web scales in", |count| count == 1).await;

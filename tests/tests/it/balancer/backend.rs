@@ -1,4 +1,4 @@
-//! A target inside the test. It answers with its port and the head of the request.
+//! A load balancer target that runs in the test process. It responds with its port, the request line and the request headers.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;

@@ -105,7 +105,7 @@ async fn the_certificate_is_chosen_by_sni() {
     .await;
 }
 
-/// Makes Pebble the directory. Its root is in the returned path with `.ca`.
+/// Starts Pebble as the ACME server. Its root certificate is at the returned path plus `.ca`.
 async fn pebble(stage: &Stage, resolver: &str) -> (String, [tokio::process::Child; 2]) {
     let path = self_signed(stage, "localhost");
     let config = json!({"pebble": {

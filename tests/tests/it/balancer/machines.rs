@@ -9,7 +9,7 @@ use quorate_tests::hosts::{Hosts, PORT, SERVER};
 use super::traffic::Traffic;
 use super::*;
 
-/// The member of these that has the address.
+/// Finds which of `members` holds the floating address.
 fn holder(cluster: &TestCluster, members: &[&str], address: &str) -> Vec<String> {
     let has_it = |name: &&&str| {
         cluster
@@ -129,7 +129,7 @@ async fn slow_floating_addresses_move_when_their_holders_die_and_stay_without_qu
         (vec![first.clone()], vec![second])
     );
     unplug(&mut cluster, &first);
-    // Two of the three targets are dead, and a request waits 2.5 s for each. That is not the time of the address.
+    // Two of three targets are dead, and a request waits 2.5 s for each. That wait must not count as address failover time.
     is_back(format!("--max-time 0.5 -i {address}"), "HTTP/1.1").await;
     until_curl(&address, "1").await;
 }

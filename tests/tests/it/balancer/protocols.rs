@@ -19,7 +19,7 @@ fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// All that comes back until the proxy closes the connection.
+/// Sends a raw request, and returns everything received until the proxy closes the connection.
 fn exchange(request: &str) -> String {
     let (mut stream, mut answer) = (connect(80), Vec::new());
     let _ = stream.write_all(request.as_bytes());
@@ -269,7 +269,7 @@ async fn websockets_grpc_large_bodies_tcp_and_udp_pass_through() {
         numbers[0] == 200_000_000 && numbers[1] < 100_000,
         "bytes, and KiB at most: {printed}"
     );
-    // It has outlived every change of configuration since.
+    // This connection must have survived all the configuration changes above.
     socket
         .write_all(b"ping")
         .and_then(|()| socket.read_exact(&mut reply[..4]))
@@ -285,7 +285,7 @@ async fn a_taken_port_and_an_unhealthy_target_are_shown_with_the_reason() {
         Operator::of(&stage.cluster),
         tokio::net::TcpSocket::new_v4().unwrap(),
     );
-    // As nginx and HAProxy listen.
+    // nginx and HAProxy also listen with SO_REUSEPORT.
     taken.set_reuseport(true).unwrap();
     taken.bind(([0; 4], 81).into()).unwrap();
     let taken = taken.listen(1).unwrap();

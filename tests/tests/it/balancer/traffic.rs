@@ -11,7 +11,7 @@ const REQUEST: &[u8] = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\n
 
 type Outcomes = Mutex<Vec<Result<String, String>>>;
 
-/// The clients end when it is dropped.
+/// Background HTTP clients, which stop on drop.
 pub(super) struct Traffic(Arc<Outcomes>);
 
 impl Traffic {

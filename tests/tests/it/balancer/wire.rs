@@ -1,4 +1,5 @@
-//! The checks of `clients/proxy.py`, which needs sockets that no HTTP library gives, and of `clients/route53.py`.
+//! Runs the checks in `clients/proxy.py` and `clients/route53.py`. The proxy checks need more control over sockets than an HTTP
+//! library offers.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! One run of three minutes with faults of every kind, on five nodes and eight agents: what is asked of real processes with every change.
+//! A three-minute chaos run with every kind of fault, on five nodes and eight agents. Every change must pass it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,7 @@ use super::{Ground, SAID};
 
 const EXPERIMENT: &str = include_str!("three-minutes.yaml");
 
-/// What the experiment does, by the names in its verdict.
+/// The kinds of faults in the experiment, as its verdict names them.
 const KINDS: [&str; 8] = [
     "kill",
     "killMachine",
@@ -65,7 +65,7 @@ async fn three_minutes_of_faults_break_no_promise_and_leave_nothing() {
     assert!(!ground.directory().exists(), "the cluster's folder is gone");
 }
 
-/// The namespaces of all machines, once they are there: nothing has a name in the system, so that this is the time to ask.
+/// Returns the namespaces of all machines once they exist. They are anonymous, so they must be recorded during the run.
 fn namespaces(ground: &Ground) -> Option<BTreeSet<String>> {
     let cluster = Cluster::open(&ground.directory()).ok()?;
     let mut all = BTreeSet::new();

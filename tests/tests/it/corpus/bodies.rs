@@ -1,8 +1,8 @@
-//! Bodies that are no input of any operation: not JSON, not an object, too deep, a key twice.
+//! Request bodies that are invalid for every operation: not JSON, not an object, nested too deeply, or with a duplicate key.
 
 use super::{Case, SERIALIZATION};
 
-/// The listener takes 64 levels.
+/// A nesting depth above the server's limit of 64.
 const DEEP: usize = 100;
 
 pub(super) fn cases(operations: &[String]) -> Vec<Case> {

@@ -1,5 +1,5 @@
-//! Cases that the model allows and the state does not: names and ARNs of what is not there, is elsewhere, or is something else. Each starts
-//! from an input that would be carried out.
+//! Requests that satisfy the API model but refer to a resource that is missing, belongs elsewhere, or has the wrong type. Each
+//! case changes one reference in a valid input.
 
 use quorate_chaos::cluster::REGION;
 use quorate_tests::ecs::{CLUSTER, Ecs, TASK_LIMIT, strings};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{Case, INVALID};
 
 const OTHER: &str = "other";
-/// One that is deployed by updates, one by task sets.
+/// The first service is deployed by updates, and the second by task sets.
 const SERVICES: [&str; 2] = ["api", "sets"];
 const PROVIDER: &str = "own";
 const CLIENT: &str = "ClientException";
@@ -18,7 +18,7 @@ const SERVICE_NOT_FOUND: &str = "ServiceNotFoundException";
 const TASK_SET_NOT_FOUND: &str = "TaskSetNotFoundException";
 const DEPLOYMENT_NOT_FOUND: &str = "ServiceDeploymentNotFoundException";
 
-/// What is there, so that a case is wrong in one thing only.
+/// The existing resources, which let each case have exactly one mistake.
 pub(super) struct World {
     any: Ecs,
     account: String,
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// All that the cases could have made, changed or removed.
+    /// Returns all resources that the cases could have created, changed or deleted.
     pub(super) async fn visible(&self) -> Vec<Value> {
         let described = [
             (
@@ -241,7 +241,7 @@ impl World {
         unknown.into_iter().chain(elsewhere).collect()
     }
 
-    /// The short name of an object of the default cluster, and what it is refused with where another cluster is named beside it.
+    /// Returns the short name of a resource in the default cluster, and the error for using it with another cluster.
     fn not_of_other(&self, kind: &Kind) -> Option<(&str, &'static str)> {
         match kind {
             Kind::Service => Some((SERVICES[0], SERVICE_NOT_FOUND)),
@@ -256,7 +256,7 @@ impl World {
         }
     }
 
-    /// Inputs that would be carried out, and what in them refers to what.
+    /// Returns valid inputs, with the kind of resource that each field refers to.
     fn good(&self) -> Vec<Good> {
         use Kind::{Cluster, Definition, Deployment, Instance, Provider, Service, Task, TaskSet};
         let (cluster, task, instance) = (CLUSTER, &self.task, &self.instance);
@@ -497,7 +497,7 @@ impl World {
     }
 }
 
-/// Waits until the services have said all that they say by themselves: what they say later is somebody's doing.
+/// Waits until the services stop emitting events, so that any later event was caused by a request.
 async fn at_rest(any: &Ecs) {
     eventually("the services are at rest", TASK_LIMIT, || async {
         let described = any
@@ -511,10 +511,10 @@ async fn at_rest(any: &Ecs) {
     .await;
 }
 
-/// An operation, an input that would be carried out, and which of its members refer to what.
+/// An operation, a valid input, and the input's fields that refer to resources.
 type Good = (&'static str, Value, Vec<(&'static str, Kind)>);
 
-/// What a member refers to.
+/// The kind of resource that a field refers to.
 enum Kind {
     Cluster,
     Service,
@@ -523,11 +523,11 @@ enum Kind {
     Definition,
     TaskSet,
     Deployment,
-    /// With what is said of one that is not there: ECS has other words for who deletes it.
+    /// Holds the error for a missing capacity provider, because ECS uses a different error for deletion.
     Provider(&'static str),
 }
 
-/// What an ARN ends with.
+/// Returns the last segment of an ARN.
 fn id(arn: &str) -> &str {
     arn.rsplit('/').next().unwrap_or(arn)
 }

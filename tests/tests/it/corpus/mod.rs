@@ -1,5 +1,5 @@
-//! Bad input by the thousand: what the model of each operation forbids, bodies that are none, and references that name nothing or something
-//! else. Each gets the exception that its rule gives, never a 5xx, and nothing is changed.
+//! Sends thousands of invalid requests: violations of the API model, malformed bodies and bad references. Each must get the
+//! expected exception, never a 5xx, and must not change the state.
 
 mod bodies;
 mod definitions;
@@ -18,7 +18,7 @@ use quorate_tests::harness::TestCluster;
 use quorate_tests::raw::Request;
 use serde_json::{Value, json};
 
-/// What the issue of this corpus asks for at least: in all, and of each operation.
+/// The minimum total number of cases.
 const CASES: usize = 2500;
 const CASES_OF_AN_OPERATION: usize = 20;
 
@@ -68,7 +68,7 @@ async fn every_case_has_its_error_and_changes_nothing() {
         &operations,
     );
     cases.extend(bodies::cases(&operations));
-    // What breaks a rule of the model comes no further than the node that was asked: not one entry is added.
+    // The receiving node rejects violations of the model itself, so they add no log entry.
     let before = cluster.settled(&follower).await;
     let visible = world.visible().await;
     let mut broken = refused(&cluster, &follower, &cases);
@@ -77,7 +77,7 @@ async fn every_case_has_its_error_and_changes_nothing() {
         before,
         "entries were added"
     );
-    // A reference is looked up by the leader, whose refusal may be an entry; what can be seen is as it was.
+    // The leader resolves references. A rejection may add a log entry, but must not change any visible resource.
     let mut references = meaning::cases(&world);
     references.extend(definitions::cases());
     references.extend(senseless::cases());
@@ -104,7 +104,7 @@ async fn every_case_has_its_error_and_changes_nothing() {
     }
 }
 
-/// Sends all cases, several at a time; gives those that were answered in another way.
+/// Sends all cases concurrently, and returns those that got an unexpected response.
 fn refused(cluster: &TestCluster, node: &str, cases: &[Case]) -> Vec<String> {
     let (next, broken) = (Mutex::new(cases.iter()), Mutex::new(Vec::new()));
     let send = || {

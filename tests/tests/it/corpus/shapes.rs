@@ -1,6 +1,6 @@
-//! Cases out of the service model: at each place of each input, values that its shape forbids.
+//! Generates invalid inputs from the service model: for each field of each input, values that the field's shape forbids.
 //!
-//! An input holds nothing but the way to the place, so that the fault at its end is the first there is.
+//! Each input contains only the path to that field, so the invalid value is the first error found.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::{Case, INVALID, SERIALIZATION, at};
 
-/// How far inputs are walked into; definitions are five deep.
+/// The maximum nesting depth to visit. Task definitions are five levels deep.
 const DEPTH: usize = 6;
-/// No pattern of the model takes it.
+/// A string that matches no pattern in the model.
 const NO_PATTERN: &str = "\u{1}";
 
 struct Model(Value);
@@ -43,7 +43,7 @@ impl Model {
 }
 
 impl Walk<'_> {
-    /// All that is wrong at `path`, where a value of this shape belongs, and behind it.
+    /// Adds invalid values for the shape at `path` and for its nested fields.
     fn shape(&mut self, name: &str, path: &[&str], above: &BTreeSet<&str>) {
         let shape = self.model.shape(name).clone();
         if shape["document"] == true {
@@ -182,7 +182,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Each JSON type but the right one. `null` is as good as absent.
+    /// Adds a case for each wrong JSON type except `null`, which counts as absent.
     fn types(&mut self, kind: &str, path: &[&str]) {
         let others = [
             ("boolean", json!(true)),
@@ -206,7 +206,7 @@ impl Walk<'_> {
         }
     }
 
-    /// A value that the shape's type allows, without a look at its limits: what comes first is refused first.
+    /// Returns a value of the shape's type. It may violate the shape's limits, because only the first error is reported.
     fn plain(&self, name: &str) -> Value {
         let shape = self.model.shape(name);
         match shape["type"].as_str() {

@@ -1,4 +1,4 @@
-//! `up` beside the real Docker Compose, and `launch`, with containers. The checks are in `tests/clients/compose`.
+//! Compares `quorate up` with Docker Compose, and tests `quorate launch`, using real containers. The checks are in `tests/clients/compose`.
 
 use quorate_chaos::cluster::Runtime;
 use quorate_tests::engine::{Engine, assert_isolated};

@@ -1,4 +1,4 @@
-//! The network while nodes and agents are away, after damage, and on a broken path.
+//! Tests the task network while nodes and agents are down, after its configuration is damaged, and when a network path is broken.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Who reaches whom.
+//! Tests which connections the task network allows and which it blocks.
 
 use quorate_chaos::cluster::CLIENTS;
 use quorate_tests::hosts::address;

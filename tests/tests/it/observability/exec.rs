@@ -123,7 +123,7 @@ async fn sessions_work(runtime: Runtime, has_plugin: bool) {
     terminal_is_resized(&cluster, &task).await;
 }
 
-/// Also that a token opens one session only.
+/// Checks that the terminal can be resized, and that a token opens only one session.
 async fn terminal_is_resized(cluster: &TestCluster, task: &str) {
     let ecs = cluster.any();
     let script = "sh -c 'printf ready; until [ \"$(stty size 2>/dev/null)\" = \"50 132\" ]; do sleep 0.1; done; exit 9'";

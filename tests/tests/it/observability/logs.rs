@@ -1,4 +1,4 @@
-//! Every line arrives once and in order, whatever dies, and whatever it holds.
+//! Tests that every log line arrives exactly once and in order, regardless of its content and of process failures.
 
 use quorate_chaos::cluster::{Member, Runtime};
 use quorate_tests::harness::{TestCluster, eventually};

@@ -88,7 +88,7 @@ fn node_credential(authorities: &Authorities, id: u64) -> Credential {
     )
 }
 
-/// What a node gives the key of this agent.
+/// Returns the credential that a node issues for this agent's key.
 async fn agent_credential(site: &Site, agent: &str, peer: &str) -> Result<Credential, Status> {
     let stored: Value =
         serde_json::from_slice(&fs::read(site.file(agent, "machine.json")).unwrap()).unwrap();

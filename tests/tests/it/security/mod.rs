@@ -1,4 +1,4 @@
-//! Clusters that are made by `quorate init` and pasted lines, each member on a machine of its own.
+//! Security tests on clusters that are set up with `quorate init` and the join commands that it prints. Each member has its own machine.
 
 mod callers;
 mod certificates;
@@ -28,7 +28,7 @@ pub(crate) fn https(endpoints: Vec<String>, (id, secret): (&str, &str), bundle: 
     Ecs::new(Client::with_ca_bundle(config, Some(bundle)).expect("a client can be made"))
 }
 
-/// What a shell has after it has read `first-access-key`.
+/// The environment variables that sourcing `first-access-key` sets.
 const VARIABLES: [&str; 8] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",

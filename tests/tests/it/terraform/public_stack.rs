@@ -1,4 +1,4 @@
-//! A stack that is written as public ones are: it serves HTTPS at its name, and its failure is reported.
+//! Tests a Terraform stack modelled on published stacks. It must serve HTTPS at its domain name, and its failure must be reported.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Instant;
@@ -12,7 +12,7 @@ use quorate_tests::tools::{Operator, run};
 use super::*;
 use crate::notifications::Receivers;
 
-/// It follows from the creation token.
+/// The file system's id, which is derived from its creation token.
 const FILE_SYSTEM: &str = "fs-a144e09065be76902";
 
 fn page(folder: &Path, client: &str) -> String {

@@ -1,4 +1,4 @@
-//! Task definitions run as their authors meant them, in real containers.
+//! Tests that the settings of a task definition take effect in real containers.
 
 mod application;
 mod engine;

@@ -13,7 +13,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 pub(super) const USER: &str = "team";
-/// In base64 it has `+` and `/`, wherever it stands.
+/// A password whose base64 encoding contains `+` and `/` at any alignment.
 pub(super) const PASSWORD: &str = "registry~~~???password";
 /// `USER:PASSWORD` in base64.
 const AUTH: &str = "dGVhbTpyZWdpc3RyeX5+fj8/P3Bhc3N3b3Jk";
