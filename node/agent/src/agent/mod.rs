@@ -418,7 +418,7 @@ impl<R: Runtime> Agent<R> {
                 match &result {
                     Ok(_) => info!(container = %key, "started the container"),
                     Err(reason) => {
-                        warn!(container = %key, %reason, "the container failed to start")
+                        warn!(container = %key, %reason, "the container failed to start");
                     }
                 }
                 self.cancels.remove(&key);
@@ -505,7 +505,6 @@ impl<R: Runtime> Agent<R> {
                 } else {
                     ""
                 };
-                // Debug bundles redact `output` only in lines that contain the word "checked".
                 info!(container = %key, health = health.status.as_str(), ?output, "checked the container's health");
             }
         }

@@ -71,8 +71,8 @@ pub(super) fn text(text: &str) -> String {
         .into_iter()
         .find_map(|field| line.split_once(field))
     {
-        Some((before, _)) if before.contains("checked") => format!("{before} output={REMOVED}\n"),
-        _ => line.split_inclusive(is_delimiter).map(word).collect(),
+        Some((before, _)) => format!("{before} output={REMOVED}\n"),
+        None => line.split_inclusive(is_delimiter).map(word).collect(),
     };
     text.split_inclusive('\n').map(line).collect()
 }
@@ -92,8 +92,8 @@ mod tests {
             json!({"access-key": [REMOVED], "hooks": {"name": REMOVED}, "containers": [{"image": "web", "environment": [{"name": "KEY", "value": REMOVED}]}]})
         );
         assert_eq!(
-            text("join=\"qrt1.agent.s@a:1\" at https://me:s@host/x\nchecked output=s s\n"),
-            "join=\"[removed]\" at https://[removed]@host/x\nchecked output=[removed]\n"
+            text("join=\"qrt1.agent.s@a:1\" at https://me:s@host/x\nfailed output=s s\n"),
+            "join=\"[removed]\" at https://[removed]@host/x\nfailed output=[removed]\n"
         );
     }
 }
