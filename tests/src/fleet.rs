@@ -1,5 +1,5 @@
-//! Instances without machines: the product's agent, as it is, over real connections, with a runtime whose containers run because they are
-//! in a table. What is measured is the control plane, not how fast a kernel makes processes.
+//! Runs many real agents in one process, over real connections, with a fake runtime whose containers are only table entries.
+//! Benchmarks use them to measure the control plane without the cost of starting processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_agent::runtime::{
-    ContainerSpec, Runtime, RuntimeError, Seen, Sighting, StartError, Started, StopSignal, Tag,
+    ContainerSpec, ListedContainer, ListedState, Runtime, RuntimeError, StartError, Started,
+    StopSignal, Tag,
 };
 use quorate_agent::{
     Addresses, AgentError, Clock, Connect, Environment, Host, Identity, IdentityStore,
@@ -29,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use crate::ecs::CLUSTER;
 use crate::harness::eventually;
 
-/// Of each; more than a benchmark can use up.
+/// The CPU capacity of each instance, which is more than any benchmark uses.
 const CPU_UNITS: i64 = 1 << 24;
 const MEMORY_MIB: i64 = 1 << 24;
 
@@ -37,23 +38,23 @@ pub(crate) const ATTRIBUTE: &str = "bench.fleet";
 
 const JOIN_LIMIT: Duration = Duration::from_secs(600);
 
-/// The agents. They end when this is dropped.
+/// A set of in-process agents, which are stopped on drop.
 pub(crate) struct Fleet {
     agents: Vec<JoinHandle<Result<(), AgentError>>>,
 }
 
 impl Fleet {
-    /// Lets so many join, spread over the nodes.
+    /// Starts `instances` agents, spread over the nodes.
     pub(crate) fn join(cluster: &Cluster, instances: usize) -> Result<Self> {
         Self::start(cluster, instances, false, |_, _| Ok(Connect::tcp()))
     }
 
-    /// The same for at most 250 instances that get subnets. Each has the attribute [`ATTRIBUTE`].
+    /// Starts at most 250 agents that get subnets on the task network. Each has the attribute [`ATTRIBUTE`].
     pub(crate) fn join_task_network(cluster: &Cluster, instances: usize) -> Result<Self> {
         Self::start(cluster, instances, true, |_, _| Ok(Connect::tcp()))
     }
 
-    /// The same over mutual TLS. The agents keep their keys below `directory`.
+    /// Starts agents that join with a token and use mutual TLS. They keep their keys under `directory`.
     pub(crate) fn join_with_token(
         cluster: &Cluster,
         instances: usize,
@@ -120,7 +121,7 @@ impl Fleet {
         })
     }
 
-    /// Waits until the cluster knows all of them.
+    /// Waits until all agents have registered.
     pub(crate) async fn joined(&self, client: &Client) {
         eventually("all instances are there", JOIN_LIMIT, || async {
             let clusters = json!({"clusters": [CLUSTER]});
@@ -131,7 +132,7 @@ impl Fleet {
         .await;
     }
 
-    /// Refuses a run in which one of them gave up.
+    /// Returns an error if any agent has exited.
     pub(crate) fn check(&self) -> Result<()> {
         let ended = self
             .agents
@@ -168,7 +169,7 @@ fn host(number: usize) -> Host {
     }
 }
 
-/// Who an agent is, for as long as the benchmark runs.
+/// Stores an agent's identity in memory.
 #[derive(Debug, Default)]
 struct Memory(Mutex<Option<Vec<u8>>>);
 
@@ -206,7 +207,7 @@ impl NetworkMember for Member {
     fn receive(&self, _: TableUpdate) {}
 }
 
-/// Containers, by the runtime's name for them.
+/// The fake runtime: a table of containers, keyed by runtime id.
 #[derive(Debug, Default)]
 struct Table {
     running: Mutex<BTreeMap<String, Tag>>,
@@ -219,16 +220,16 @@ impl Runtime for Table {
         ("table", String::new())
     }
 
-    async fn list(&self, instances: &[String]) -> Result<Vec<Sighting>, RuntimeError> {
+    async fn list(&self, instances: &[String]) -> Result<Vec<ListedContainer>, RuntimeError> {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let own = running
             .iter()
             .filter(|(_, tag)| instances.contains(&tag.instance_id));
         Ok(own
-            .map(|(id, tag)| Sighting {
+            .map(|(id, tag)| ListedContainer {
                 tag: tag.clone(),
                 runtime_id: id.clone(),
-                state: Seen::Running,
+                state: ListedState::Running,
                 health: None,
             })
             .collect())
@@ -249,7 +250,7 @@ impl Runtime for Table {
         })
     }
 
-    /// What gets a signal is gone.
+    /// Any signal stops the container immediately.
     async fn signal(&self, runtime_id: &str, _: StopSignal) -> Result<(), RuntimeError> {
         self.remove(runtime_id).await?;
         let changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);

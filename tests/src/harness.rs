@@ -1,4 +1,4 @@
-//! A cluster for one test, and waiting without sleeping: a condition is looked at until it holds or its deadline is over.
+//! Runs a cluster for one test, and provides helpers that poll a condition until it holds or times out.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -6,32 +6,32 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_chaos::cluster::{Cluster, ClusterOptions, Standing};
+use quorate_chaos::cluster::{AppliedState, Cluster, ClusterOptions};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use crate::ecs::Ecs;
 
-/// How often a condition is looked at: often enough not to blur what is measured, seldom enough to leave the CPU alone.
+/// The polling interval: short enough for accurate timings, and long enough to use little CPU.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
-/// A call to a living cluster is over long before; a call during an election may need most of it.
+/// The timeout of one call. It is long enough to span an election.
 pub const CALL_LIMIT: Duration = Duration::from_secs(20);
 
-/// A whole cluster on a busy machine with two cores serves in a few seconds.
+/// The timeout for a cluster to become ready, which takes a few seconds on a busy two-core machine.
 pub const SERVING_LIMIT: Duration = Duration::from_secs(60);
 
-/// A node answers for itself; it needs no more than a moment to have applied what others were told.
+/// The timeout for a node to apply the entries that other nodes have applied.
 const STANDING_LIMIT: Duration = Duration::from_secs(10);
 
-/// A new node starts, learns and votes.
+/// The timeout for a new node to start, catch up and become a voter.
 const VOTING_LIMIT: Duration = Duration::from_secs(90);
 
-/// Looks until `condition` gives a value.
+/// Polls `condition` until it returns a value.
 ///
 /// # Panics
-/// When the limit is over: with `what` was waited for.
+/// After `limit`, with `what` in the message.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     limit: Duration,
@@ -50,10 +50,10 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
     }
 }
 
-/// Looks again and again, for some time, whether a condition still holds.
+/// Checks repeatedly that a condition stays true for a period.
 ///
 /// # Panics
-/// When it does not: with `what` was to stay.
+/// If the condition becomes false, with `what` in the message.
 pub async fn holds<F: Future<Output = bool>>(
     what: &str,
     time: Duration,
@@ -66,17 +66,17 @@ pub async fn holds<F: Future<Output = bool>>(
     }
 }
 
-/// The `quorate` binary under test: the one that `QUORATE_BIN` names, else the one of the same build as this test.
+/// Returns the `quorate` binary under test: `QUORATE_BIN` if set, otherwise the binary built with this test.
 ///
 /// # Panics
-/// If it is not there. A test that needs it never passes without it.
+/// If the binary is missing, so that a test cannot pass without it.
 #[must_use]
 pub fn quorate_binary() -> PathBuf {
     built("QUORATE_BIN", "quorate")
 }
 
-/// The same program one version on, which [`Cluster::install`] puts in place of the other: the one that `QUORATE_NEXT_BIN` names, else the one
-/// that `tests/run` leaves beside the build of this test.
+/// Returns a `quorate` binary of the next version, for upgrades with [`Cluster::install`]. This is `QUORATE_NEXT_BIN` if set,
+/// otherwise the binary that `tests/run` builds.
 ///
 /// # Panics
 /// If it is not there.
@@ -85,7 +85,7 @@ pub fn next_binary() -> PathBuf {
     built("QUORATE_NEXT_BIN", "next-version/quorate")
 }
 
-/// A binary of the workspace: the one that `variable` names, else the one of the same build as this test.
+/// Returns the path in the environment variable `variable` if set, otherwise the binary `name` built with this test.
 ///
 /// # Panics
 /// If it is not there.
@@ -110,16 +110,16 @@ pub fn built(variable: &str, name: &str) -> PathBuf {
     path
 }
 
-/// A cluster that ends with the test, together with every file of it. When the test fails, the ends of its logs are shown.
+/// A cluster that is stopped and deleted on drop. If the test fails, the last lines of its logs are printed.
 #[derive(Debug)]
 pub struct TestCluster {
     cluster: Cluster,
-    // After the cluster, which must have ended before its folder goes.
+    // Declared after the cluster, so that the cluster stops before its directory is deleted.
     _folder: TempDir,
 }
 
 impl TestCluster {
-    /// Starts a cluster and waits until it serves. `adjust` changes what differs from three nodes and two agents.
+    /// Starts a cluster and waits until it is ready. `adjust` can change the default of three nodes and two agents.
     ///
     /// # Panics
     /// If the cluster does not serve in time.
@@ -238,10 +238,10 @@ impl TestCluster {
             .collect()
     }
 
-    /// Waits until the nodes that live now, and no others, are the control plane, and each of them votes.
+    /// Waits until the Raft members are exactly the running nodes, and all are voters.
     ///
     /// # Panics
-    /// If that does not come to be in time.
+    /// If the wait times out.
     pub async fn all_vote(&self) {
         let living = self.living_nodes().map(|(member, _)| member.name.clone());
         let living: BTreeSet<String> = living.collect();
@@ -260,11 +260,11 @@ impl TestCluster {
         .await;
     }
 
-    /// The index and digest at which the whole cluster rests, by the word of its leader and of this follower.
+    /// Waits until the leader and `follower` report the same applied index and digest, and returns them.
     ///
     /// # Panics
-    /// If the two do not come to stand where the other stands in time.
-    pub async fn settled(&self, follower: &str) -> Standing {
+    /// If the wait times out.
+    pub async fn settled(&self, follower: &str) -> AppliedState {
         let leader = self.the_leader().await;
         let what = "the follower stands where the leader stands";
         eventually(what, STANDING_LIMIT, || async {
@@ -277,10 +277,10 @@ impl TestCluster {
         .await
     }
 
-    /// Calls to these nodes, in turn, and to no other.
+    /// Returns a client that calls only these nodes.
     ///
     /// # Panics
-    /// If one of them is no node.
+    /// If a name does not belong to a node.
     #[must_use]
     pub fn ecs(&self, nodes: &[&str]) -> Ecs {
         Ecs::new(
@@ -290,7 +290,7 @@ impl TestCluster {
         )
     }
 
-    /// Calls to any node.
+    /// Returns a client that may call any node.
     #[must_use]
     pub fn any(&self) -> Ecs {
         let nodes: Vec<&str> = self

@@ -65,7 +65,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failure> {
             .inspect_err(|_| {
                 print_line!(
                     "The round with seed {seed} ended without a verdict.\nTo repeat it: {repeat}"
-                )
+                );
             })?;
         tally.take(&outcome);
         tally.write(&top)?;

@@ -83,7 +83,7 @@ mod tests {
             (NodeId(2), 1500, true)
         );
         assert_eq!(
-            super::parse_status(&json!({ "nodeId": 2, "reachable": false }), 7),
+            parse_status(&json!({ "nodeId": 2, "reachable": false }), 7),
             None
         );
     }

@@ -102,7 +102,8 @@ fn describe(what: &What) -> String {
         What::Container { host, id, now, .. } => match now {
             ContainerNow::Started => format!("container {id} starts on a{host}"),
             ContainerNow::Ended { code } => {
-                format!("container {id} exits on a{host} with code {code:?}")
+                let code = code.map_or("unknown".to_owned(), |code| code.to_string());
+                format!("container {id} exits on a{host} with code {code}")
             }
             ContainerNow::Removed => format!("container {id} is removed from a{host}"),
         },

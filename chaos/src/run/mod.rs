@@ -181,7 +181,7 @@ impl<'a> Run<'a> {
         match undone {
             Ok(_) => {}
             Err(ClusterError::LeftBehind { what }) => {
-                self.record_failure(&RunFailure::LeftBehind(what))
+                self.record_failure(&RunFailure::LeftBehind(what));
             }
             Err(error) => self.record_failure(&RunFailure::LeftBehind(error_chain(&error))),
         }

@@ -7,7 +7,7 @@ use quorate_client::{ClientError, ConfigError, WaitError};
 
 use crate::settings::SettingsError;
 
-/// The exit codes; docs/cli.md lists them, scripts rely on them.
+/// The exit codes; docs/reference/cli.md lists them, scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Failed = 1,

@@ -15,6 +15,8 @@ mod input_file;
 mod known_nodes;
 mod logging;
 mod outline;
+#[cfg(test)]
+mod reference;
 mod render;
 mod response;
 mod sample_app;

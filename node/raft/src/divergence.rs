@@ -59,7 +59,7 @@ impl Round {
         self.ask(shared, &status.members).await;
         let mut members = status.members.iter();
         self.is_over = members.all(|member| self.answered.contains(&member.node));
-        let verdict = agreement::judge(&self.reported, &status.voters);
+        let verdict = agreement::compare_digests(&self.reported, &status.voters);
         if verdict != self.verdict {
             log_verdict(self.index, &self.reported, &verdict);
             self.verdict = verdict;

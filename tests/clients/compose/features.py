@@ -67,12 +67,12 @@ assert up() == ["send files", "update task definition", "update service"]
 assert [get("http://127.0.0.1:8080"), get("http://127.0.0.1:8090"), inside("web", "cat /app.db")] == ["two", "written", "first second"]
 assert "my-site-once has completed" in run(QUORATE, "up", "--profile=setup")
 
-assert "would have the same names" in run(QUORATE, "up", "-p", "my-site", code=2)
+assert "would get the same resource names" in run(QUORATE, "up", "-p", "my-site", code=2)
 assert run(QUORATE, "down", "-p", "my-site") == "Nothing to change."
 write("compose.yaml", FILE.replace("./www/uploads:", "./files:"))
-assert "would no longer have" in run(QUORATE, "up", "--profile=setup", code=2)
+assert "would no longer show the data" in run(QUORATE, "up", "--profile=setup", code=2)
 write("compose.yaml", FILE.replace("import socket", "print('no config'); exit(3)"))
-assert "exited with 3\n  | no config" in run(QUORATE, "up", "--profile=setup", code=1)
+assert "exited with code 3\n  | no config" in run(QUORATE, "up", "--profile=setup", code=1)
 run(QUORATE, "down")
 assert run(QUORATE, "down") == "Nothing to change."
 assert "compose-files" not in run(QUORATE, "image", "ls")

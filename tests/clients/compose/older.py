@@ -31,5 +31,5 @@ for name, instance in zip("ab", ecs.list_container_instances()["containerInstanc
     ecs.update_service(service=family, taskDefinition=family)
     until(lambda family=family: places(family), [instance])
 
-assert f"cannot read {IMAGE}, and the service is down" in run("env", "DOCKER_HOST=unix:///missing", QUORATE, "up", code=2)
+assert f"cannot read {IMAGE}, and if the image declares a VOLUME that the Compose file lacks, the service will be down" in run("env", "DOCKER_HOST=unix:///missing", QUORATE, "up", code=2)
 assert "use paths of different instances" in run(QUORATE, "up", "--accept-risks", code=2)

@@ -38,7 +38,7 @@ const follow = (page, name) => page.locator("main").getByRole("link", { name, ex
 const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
 const see = (page, text, within = "main") => page.locator(within).getByText(text).first().waitFor();
 // The disk of the machine that runs the test may really be filling, and pages then say that first.
-const DISK_WARNING = /less than 10% of its|A node stops when that is full/;
+const DISK_WARNING = /less than 10% of its|A node stops when this disk is full/;
 const diskWarnings = () => json("status").attention.items.filter((item) => DISK_WARNING.test(item.detail));
 const instanceBadge = (usual) => (diskWarnings().some((item) => item.kind === "instance") ? "Degraded" : usual);
 
@@ -136,7 +136,7 @@ async function drain(page) {
   await inspect(page, "drain");
   await press(page, "Drain");
   await see(page, instanceBadge("Draining"), ".heading");
-  await see(page, "It has no such tasks.");
+  await see(page, "The instance has no matching tasks.");
   await follow(page, "Activate");
   await press(page, "Activate");
   await see(page, instanceBadge("Active"), ".heading");
@@ -352,7 +352,7 @@ async function guards(browser, viewerKey, report) {
   };
   await refused("not authorized to perform: ecs:UpdateService", "services/web/scale");
   await refused("not authorized to perform: ecs:UpdateService", "services/web/scale", { csrf, count: 9 });
-  await refused("not of this session", "services/web/scale", { csrf: "", count: 9 });
+  await refused("belongs to another session", "services/web/scale", { csrf: "", count: 9 });
   await refused("another origin", "services/web/scale", { csrf, count: 9 }, { origin: origins[1] });
   await refused("another origin", "services", undefined, { "sec-fetch-site": "same-site", "sec-fetch-dest": "iframe" });
   for (const [path, status] of [["nothing", 404], ["services/%ff%00", 404], ["services/gone", 404], ["tasks?at=soon", 400], ["tasks?page=99999&sort=x", 200], [`tasks?q=${"x".repeat(3000)}`, 400]]) {

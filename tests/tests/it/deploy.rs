@@ -1,5 +1,5 @@
-//! `quorate service` and `quorate deploy`, as an operator uses them: what is good is deployed, what is broken is rolled back and says
-//! why, and a watch that ends early says that the deployment goes on.
+//! Tests `quorate service` and `quorate deploy`. A good revision is deployed. A broken revision is rolled back, and the cause is
+//! printed. An interrupted watch reports that the deployment continues.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// An election, checks of five seconds, and a busy machine.
+/// The deployment timeout, allowing for an election, five-second health checks and a busy machine.
 const DEPLOY_LIMIT: Duration = Duration::from_secs(90);
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_service_is_deployed_to_and_what_is_broken_is_rolled_back() {
     described_and_deleted(&operator).await;
 }
 
-/// One failed task is enough, and a deployment that fails goes back.
+/// Returns a circuit breaker configuration that rolls back after one failed task.
 fn impatient_breaker() -> Value {
     json!({"deploymentConfiguration": {"deploymentCircuitBreaker": {"thresholdConfiguration": {"type": "COUNT", "value": 1}}}})
 }
@@ -76,7 +76,7 @@ fn created(operator: &Operator, file: &str) {
     assert_eq!(row(operator), "web ACTIVE 2 2 0 web:1 COMPLETED");
 }
 
-/// The watch outlives the node that it asks.
+/// Checks that watching a deployment survives the death of the node being polled.
 async fn deployed_through_an_election(cluster: &mut TestCluster, operator: &Operator, any: &Ecs) {
     let (mut deploy, mut lines) = watch(operator, &["deploy", "web", "--image", "web:2"]);
     let mut seen = until(&mut lines, "IN_PROGRESS").await;
@@ -110,12 +110,12 @@ async fn deployed_through_an_election(cluster: &mut TestCluster, operator: &Oper
     assert_eq!(row(operator), "web ACTIVE 2 2 0 web:2 COMPLETED");
 }
 
-/// Exit code 1, the first cause, what it printed last, and a command that shows all of its output.
+/// Checks that a rollback exits with 1 and prints the first cause, the container's last output, and a command for the full logs.
 async fn rolled_back(operator: &Operator, broken: &str) {
     let (code, printed, said) = operator.run(&["deploy", "web", "--file", broken]);
     assert_eq!(code, 1, "{said}{printed}");
     assert!(printed.contains("first failure: task "), "{printed}");
-    let why = "web:3 was not deployed to web: it was rolled back: ECS deployment circuit breaker";
+    let why = "web:3 was not deployed to web: the service was rolled back to web:2: ECS deployment circuit breaker";
     assert!(said.contains(why), "{said}");
     assert!(
         said.contains("Essential container in task exited (main: exit code 3"),
@@ -135,7 +135,7 @@ async fn rolled_back(operator: &Operator, broken: &str) {
     .await;
 }
 
-/// A deployment that does not end is watched for a time, or until Ctrl-C, and goes on.
+/// Checks that a stuck deployment continues after the watch times out or gets Ctrl-C.
 async fn left_alone(operator: &Operator, any: &Ecs, stuck: &str) {
     let (code, printed, said) = operator.run(&["deploy", "web", "--file", stuck, "--timeout", "3"]);
     assert_eq!(code, 3, "{said}{printed}");
@@ -221,7 +221,7 @@ fn watch(operator: &Operator, arguments: &[&str]) -> (Child, Lines<BufReader<Chi
     (child, BufReader::new(output).lines())
 }
 
-/// What it prints up to a line with `mark`, that line included.
+/// Reads output up to and including the first line that contains `mark`.
 async fn until(lines: &mut Lines<BufReader<ChildStdout>>, mark: &str) -> String {
     let mut seen = String::new();
     while !seen

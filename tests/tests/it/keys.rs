@@ -1,4 +1,4 @@
-//! Access keys: made at one node they are good at all, switched off they are good at none, and no disk holds their secrets.
+//! Tests access keys: creating or deactivating a key takes effect on all nodes, and no secret is stored on disk in plain text.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
 const CALL_LIMIT: Duration = Duration::from_secs(20);
-/// A node hears of a change a moment after the leader.
+/// The timeout for a change to reach the followers.
 const HEARD_LIMIT: Duration = Duration::from_secs(20);
 
 fn client(endpoint: &str, id: &str, secret: &str) -> Client {
@@ -34,12 +34,12 @@ fn endpoints(cluster: &TestCluster) -> Vec<String> {
         .collect()
 }
 
-/// The client's calls are answered.
+/// Returns `Some` if the client's key is accepted.
 async fn is_good(client: &Client) -> Option<()> {
     client.call("ListClusters", json!({})).await.ok().map(drop)
 }
 
-/// They are refused as those of a stranger.
+/// Returns `Some` if the client's key is rejected as unknown.
 async fn is_strange(client: &Client) -> Option<()> {
     let refused = client.call("ListClusters", json!({})).await.err()?;
     refused
@@ -238,9 +238,9 @@ async fn the_first_key_of_a_deployment_is_in_a_file_that_nobody_else_can_read() 
     let only = json!({ "accessKeyId": id });
     let refused = root.call_quorate("DeleteAccessKey", only).await;
     let refused = refused.expect_err("it is the last one").to_string();
-    assert!(refused.contains("make another one first"), "{refused}");
+    assert!(refused.contains("create another key first"), "{refused}");
 
-    // Another life makes no other.
+    // A restart must not create another key.
     node.kill().await.expect("it runs");
     let _node = alone(folder.path(), &api);
     eventually("it is still good", HEARD_LIMIT, || is_good(&root)).await;

@@ -1,18 +1,31 @@
 //! Runs the commands of a page of the docs, in a shell beside the machines of `tests/machines`.
+//!
+//! A `sh` block is a step, and a `text` block after it lists lines that the step must print. A step does what a person would do:
+//!
+//! - After the comment `# On 10.0.0.2 and 10.0.0.3`, the block runs as root on each machine that the comment names.
+//! - With a comment that starts with `# Repeat`, the block runs until it succeeds and prints the expected lines.
+//! - `NODE_TOKEN` and `AGENT_TOKEN` stand for the tokens in the last `quorate join` lines that were printed.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use quorate_chaos::application;
 use quorate_tests::harness::quorate_binary;
 
 /// Ends what a step prints.
 const END: &str = "--- end of step";
+/// Printed when an attempt at a repeated step fails.
+const FAILED: &str = "--- the attempt failed";
 
-/// Commands, and what they are said to print.
+/// How long a step with a `# Repeat` comment may take to print the expected lines.
+const REPEAT_LIMIT: Duration = Duration::from_mins(4);
+
+/// The commands of one code block, and the output that the page shows for them.
 #[derive(Default)]
 pub(crate) struct Step {
     pub(crate) section: String,
@@ -44,6 +57,30 @@ pub(crate) fn steps(text: &str) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// Wraps a block that has an `# On ADDRESS` comment in one `ssh` command for each address.
+/// Exported variables carry over to the next block on that machine, as in a terminal that stays open.
+fn on_named_machines(commands: &str) -> String {
+    let comment = commands.lines().find(|it| it.starts_with("# On "));
+    let addresses = Vec::from_iter(
+        comment
+            .unwrap_or_default()
+            .split([' ', ',', ':'])
+            .map(|word| word.trim_end_matches('.'))
+            .filter(|word| word.parse::<std::net::Ipv4Addr>().is_ok()),
+    );
+    if addresses.is_empty() {
+        return commands.to_owned();
+    }
+    format!(
+        "for target in {}; do ssh root@$target bash -eo pipefail <<'END_OF_BLOCK'\n\
+         [ ! -e /run/step-variables ] || . /run/step-variables\n\
+         {{\n{commands}}} </dev/null\n\
+         export -p >/run/step-variables\n\
+         END_OF_BLOCK\ndone",
+        addresses.join(" ")
+    )
 }
 
 /// Whether a line was printed, but for what `...` stands for and for the width of columns.
@@ -88,7 +125,8 @@ impl Machines {
         if let Some(aws) = std::env::var_os("QUORATE_AWS") {
             symlink(aws, programs.join("aws")).expect("the folder is ours");
         }
-        write_ssh(&programs.join("ssh"), folder);
+        write_script(&programs.join("ssh"), &ssh_script(folder));
+        write_script(&programs.join("scp"), SCP_SCRIPT);
 
         let first = fs::read_to_string(folder.join("network")).expect("the machine runs");
         let path = std::env::var("PATH").unwrap_or_default();
@@ -112,6 +150,7 @@ impl Machines {
         writeln!(typed, "set -euo pipefail; exec 2>&1").expect("the shell runs");
         Shell {
             step: folder.join("step"),
+            tokens: BTreeMap::new(),
             typed,
             printed: BufReader::new(process.stdout.take().expect("it is piped")),
             process,
@@ -119,14 +158,25 @@ impl Machines {
     }
 }
 
-/// `ssh root@MACHINE COMMAND`, as far as the runbook needs it.
-fn write_ssh(path: &Path, folder: &Path) {
-    use std::os::unix::fs::PermissionsExt as _;
-    let text = format!(
+/// Stands in for `scp FILE root@MACHINE:FILE` and `scp root@MACHINE:FILE FILE`.
+const SCP_SCRIPT: &str = r#"#!/bin/sh
+case $1 in
+root@*) umask 077; ssh "${1%%:*}" "cat ${1#*:}" >"$2" ;;
+*) ssh "${2%%:*}" "cat >${2#*:} && chmod $(stat -c %a "$1") ${2#*:}" <"$1" ;;
+esac
+"#;
+
+/// Returns a script that stands in for `ssh root@MACHINE COMMAND`.
+fn ssh_script(folder: &Path) -> String {
+    format!(
         "#!/bin/sh\nmachine=$(cat {}/\"${{1#root@}}\")\nshift\n\
          exec nsenter --all --root --wdns=/root --target \"$machine\" env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin sh -c \"$*\"\n",
         folder.display()
-    );
+    )
+}
+
+fn write_script(path: &Path, text: &str) {
+    use std::os::unix::fs::PermissionsExt as _;
     fs::write(path, text).expect("the folder is ours");
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("the file is ours");
 }
@@ -142,6 +192,8 @@ pub(crate) struct Shell {
     process: Child,
     /// What is typed lies here, so that no command takes the next one for its input.
     step: PathBuf,
+    /// The last join tokens that were printed, by their placeholder in the pages.
+    tokens: BTreeMap<&'static str, String>,
     typed: ChildStdin,
     printed: BufReader<ChildStdout>,
 }
@@ -149,9 +201,43 @@ pub(crate) struct Shell {
 impl Shell {
     /// Runs a step, and checks that it prints what its page shows.
     pub(crate) fn follow(&mut self, step: &Step) {
-        let printed = self.run(&step.commands);
-        let missing = step.shows.iter().find(|line| !shows(&printed, line));
-        assert_eq!(missing, None, "after {}\n{printed}", step.commands);
+        let mut commands = step.commands.clone();
+        for (placeholder, token) in &self.tokens {
+            commands = commands.replace(placeholder, token);
+        }
+        commands = on_named_machines(&commands);
+        let repeats = commands.contains("# Repeat");
+        if repeats {
+            commands = format!("{{\n{commands}\n}} || echo '{FAILED}'");
+        }
+        let deadline = Instant::now() + REPEAT_LIMIT;
+        loop {
+            let printed = self.run(&commands);
+            let missing = step.shows.iter().find(|line| !shows(&printed, line));
+            if missing.is_none() && !printed.contains(FAILED) {
+                return self.remember_tokens(&printed);
+            }
+            assert!(
+                repeats && Instant::now() < deadline,
+                "{missing:?} is missing after {}\n{printed}",
+                step.commands
+            );
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+
+    fn remember_tokens(&mut self, printed: &str) {
+        for token in printed
+            .lines()
+            .filter_map(|it| it.strip_prefix("quorate join "))
+        {
+            let placeholder = if token.contains(".node.") {
+                "NODE_TOKEN"
+            } else {
+                "AGENT_TOKEN"
+            };
+            self.tokens.insert(placeholder, token.to_owned());
+        }
     }
 
     /// What the commands print. They have to succeed, each of them.

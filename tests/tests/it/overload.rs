@@ -1,8 +1,7 @@
-//! More callers than the nodes have room for: who finds none is told so and comes again, and nobody else notices. Nobody is elected, no agent is lost, a
-//! task starts, and no node takes more memory than docs/how-to/production.md says.
+//! Tests backpressure: an overloaded node rejects excess requests, and the clients retry. There must be no election or lost
+//! agent, a task must still start, and memory must stay within the bound in docs/reference/production.md.
 //!
-//! How many calls a node answers in a second depends on its machine; how many bodies it holds at once does not. So what floods it are large writes that
-//! take their time to arrive.
+//! The flood consists of large, slowly sent writes, because the limit on buffered bodies does not depend on the machine's speed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -21,30 +20,31 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long the flood lasts once it is there.
 const FLOOD: Duration = Duration::from_secs(20);
-/// Who write at the node that leads. It has room for the bodies of 128 of them, each in a buffer of 1 MiB.
+/// The number of clients that write to the leader. The leader can buffer 128 bodies of 1 MiB.
 const WRITERS: usize = 800;
 /// A body may have 1 MiB.
 const BODY_BYTES: usize = 1_000_000;
 /// How long a body takes to arrive; a node waits for ten seconds.
 const ARRIVES_IN: Duration = Duration::from_secs(3);
-/// Between the first calls of two writers, so that they do not all end together either.
+/// The delay between the starts of two writers, so that they do not all finish together.
 const APART: Duration = Duration::from_millis(5);
-/// Who read, at each node.
+/// The number of reading clients per node.
 const READERS: usize = 16;
-/// Who is refused waits, as SDKs do.
+/// How long a client backs off after a rejection, as SDKs do.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// How calls are answered, and in no other way.
+/// The outcome recorded for an accepted call.
 const TAKEN: &str = "200";
 const REFUSED: &str = "400 ThrottlingException";
 
-/// What bounds a node's memory by docs/how-to/production.md: bodies, what is being written, the past, the log; other nodes pass on next to nothing here. Twice that, because
-/// buffers are larger than what is in them, and for the program itself. The bodies of all writers would be more.
+/// The memory bound from docs/reference/production.md: request bodies, pending writes, history and log. Forwarded requests are
+/// negligible here. The sum is doubled for unused buffer capacity and the program itself. Buffering every writer's body would
+/// exceed it.
 const MEMORY_MAX_MIB: u64 = 2 * (128 + 64 + 32 + 32);
-/// An answer of a node that has nothing else to do, on a slow machine.
+/// The response time of an idle node on a slow machine.
 const AT_ONCE: Duration = Duration::from_secs(2);
 
-/// How many calls were answered how.
+/// The number of calls with each outcome.
 type Answers = Arc<Mutex<BTreeMap<String, u64>>>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -103,7 +103,7 @@ async fn offices(ecs: &Ecs) -> Option<Value> {
     Some(offices.collect())
 }
 
-/// Callers without end: of large writes at the node that leads, of reads at each.
+/// Starts clients that continuously send large writes to the leader and reads to every node.
 async fn flood(cluster: &TestCluster, leader: &str, answers: &Answers) -> JoinSet<()> {
     let mut callers = JoinSet::new();
     for (node, _) in cluster.living_nodes() {
@@ -150,7 +150,7 @@ async fn write(address: String, request: Arc<Vec<u8>>, answers: Answers) {
     }
 }
 
-/// Counts an answer. After a refusal it takes a while.
+/// Counts a response, and backs off if it was a rejection.
 async fn note(answers: &Answers, answer: String) {
     let is_refused = answer == REFUSED;
     *answers
@@ -163,7 +163,7 @@ async fn note(answers: &Answers, answer: String) {
     }
 }
 
-/// Sends a request, its last byte long after the others, and gives the answer. Who has no room does not wait for the end.
+/// Sends a request with its last byte delayed, and returns the response. An overloaded node responds without waiting for that byte.
 async fn send_slowly(address: &str, request: &[u8]) -> io::Result<Answer> {
     let mut stream = TcpStream::connect(address).await?;
     let (most, last) = request.split_at(request.len() - 1);
@@ -180,7 +180,7 @@ async fn send_slowly(address: &str, request: &[u8]) -> io::Result<Answer> {
     answer.ok_or_else(|| io::Error::other(format!("no answer: {read:?}")))
 }
 
-/// Calls again and again while there is no room.
+/// Retries a call while the node is overloaded.
 async fn patiently(ecs: &Ecs, operation: &str, body: Value) -> Value {
     eventually(operation, TASK_LIMIT, || async {
         match ecs.client().call(operation, body.clone()).await {
@@ -192,7 +192,7 @@ async fn patiently(ecs: &Ecs, operation: &str, body: Value) -> Value {
     .await
 }
 
-/// Starts a task and sees it run, by a node that has hardly any room.
+/// Starts a task through an overloaded node, and waits until it runs.
 async fn start_a_task(ecs: &Ecs, definition: &str) {
     let token = client_token();
     let run = json!({"cluster": CLUSTER, "taskDefinition": definition, "clientToken": token});
@@ -207,7 +207,7 @@ async fn start_a_task(ecs: &Ecs, definition: &str) {
     .await;
 }
 
-/// Looks at the most that each node has held since it was started.
+/// Checks each node's peak memory use.
 fn memory_stayed_bounded(cluster: &TestCluster) {
     for (node, _) in cluster.living_nodes() {
         let pid = node.process.expect("it lives").pid;

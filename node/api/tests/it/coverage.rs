@@ -32,10 +32,12 @@ fn page() -> String {
         .count();
     let mut page = format!(
         "# API coverage\n\n\
-         A test generates this page from the models and the registry: `UPDATE_OPERATIONS=1 tests/run -E 'test(coverage)'`.\n\n\
-         An IAM resource is the end of an ARN, with request members in braces. See [IAM](iam.md).\n\n\
+         This page lists the operations that Quorate implements.\n\n\
+         <!-- Generated from the code by: UPDATE_OPERATIONS=1 tests/run -E 'test(coverage)' -->\n\n\
+         The column \"IAM resource\" shows the last part of the ARN against which a [policy](../how-to/iam.md) is checked.\n\
+         A name in braces stands for that member of the request.\n\n\
          ## ECS\n\n\
-         Of the {} operations of the public model, {works} work and {} are refused by name.\n\n\
+         The ECS API has {} operations, and {works} of them work. The other {} return an error that names the operation.\n\n\
          | Operation | Status | Note | IAM resource |\n| --- | --- | --- | --- |\n",
         rows.len(),
         rows.len() - works,
@@ -67,7 +69,7 @@ fn not_run() -> String {
 }
 
 fn other_services() -> String {
-    let mut text = "\n## Other services\n\nOperations that are not listed are refused by name.\n\n| Action | IAM resource | Only stored |\n| --- | --- | --- |\n".to_owned();
+    let mut text = "\n## Other services\n\nAn operation that is not listed returns an error that names the operation.\nThe column \"Only stored\" marks operations whose input Quorate stores and returns, but does not apply.\n\n| Action | IAM resource | Only stored |\n| --- | --- | --- |\n".to_owned();
     let rows = Service::all()
         .filter(|service| *service != Service::Ecs)
         .flat_map(Service::operations);

@@ -10,14 +10,15 @@ use quorate_api::quotas::QUOTAS;
 
 const INTRODUCTION: &str = "# Quotas
 
-A test generates this page from the code: `UPDATE_OPERATIONS=1 tests/run -E 'test(quotas)'`.
+<!-- Generated from the code by: UPDATE_OPERATIONS=1 tests/run -E 'test(quotas)' -->
 
-A quota limits how many of one kind of resource the whole deployment stores. A call that would exceed it fails with its service's limit error, and
-calls at the same moment can exceed it by a few. Lowering a quota removes nothing. The limits of a single resource, such as the rules of a listener,
-are fixed, and are on the page of its feature.
+A quota limits how many resources of one kind the control plane stores. A call that would exceed a quota fails with the limit error of its AWS service.
+Concurrent calls can exceed a quota by a few resources. Lowering a quota removes nothing.
+
+Limits within a single resource, such as the number of rules of a listener, are fixed. The page of each feature lists those limits.
 
 ```sh
-quorate quota ls                         # with what is used
+quorate quota ls                         # also shows the current usage
 quorate quota set events:rule 1000
 quorate quota reset events:rule
 ```
@@ -32,7 +33,8 @@ fn the_page_of_quotas_is_true() {
     for (name, default, counts) in QUOTAS {
         writeln!(page, "| `{name}` | {default} | {counts} |").unwrap();
     }
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/quotas.md");
+    let path =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/quotas.md");
     if std::env::var_os("UPDATE_OPERATIONS").is_some() {
         std::fs::write(&path, &page).unwrap();
     }

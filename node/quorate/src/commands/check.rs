@@ -75,7 +75,9 @@ pub(crate) fn run(args: &CheckArgs) -> Result<(), Failure> {
             Exit::Failed,
             format!("{count} of {} would fail", reports.len()),
         )
-        .next("docs/terraform.md shows how to keep resources in AWS with a second provider")),
+        .next(
+            "docs/how-to/terraform.md shows how to keep resources in AWS with a second provider",
+        )),
     }
 }
 

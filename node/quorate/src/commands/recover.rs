@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_raft::{Member, OfflineStore};
-use quorate_server::disaster::{Outlook, RecoverError, Recovered, look, recover};
+use quorate_server::disaster::{Inspection, RecoverError, Recovered, inspect_node, recover};
 
 use crate::failure::{Exit, Failure};
 use crate::render::print;
@@ -21,7 +21,7 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(crate) async fn run(args: &RecoverArgs) -> Result<(), Failure> {
-    let outlook = look(&args.data_dir).await?;
+    let outlook = inspect_node(&args.data_dir).await?;
     print(&report(&outlook))?;
     outlook.check()?;
     let data_dir = args.data_dir.display();
@@ -35,7 +35,7 @@ pub(crate) async fn run(args: &RecoverArgs) -> Result<(), Failure> {
 }
 
 /// Describes the cluster's members, the log on this disk, and the entries that may be lost.
-fn report(outlook: &Outlook) -> String {
+fn report(outlook: &Inspection) -> String {
     let (survivor, mut out) = (&outlook.survivor, String::new());
     let holds = &survivor.holds;
     let mut line = |text: String| writeln!(out, "{text}").expect("writing to a String cannot fail");
@@ -71,7 +71,7 @@ fn report(outlook: &Outlook) -> String {
     out
 }
 
-fn standing(outlook: &Outlook, member: &Member) -> String {
+fn standing(outlook: &Inspection, member: &Member) -> String {
     let holds = &outlook.survivor.holds;
     let learns = if holds.voters.contains(&member.node) {
         ""

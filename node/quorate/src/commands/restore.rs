@@ -9,7 +9,7 @@ use quorate_api::keychain::{Keychain, write_secret};
 use quorate_api::records::Changes;
 use quorate_raft::{About, EngineKind};
 use quorate_server::disaster::{
-    KeyFile, Loaded, RestoreError, Restored, Target, is_there, load, restore_state,
+    KeyFile, Loaded, RestoreError, Restored, Target, is_reachable, load, restore_state,
 };
 use quorate_server::{Config, FIRST_ACCESS_KEY};
 use serde_json::{Map, Value, json};
@@ -130,7 +130,7 @@ async fn running_original(args: &RestoreArgs, about: &About) -> Option<String> {
         .iter()
         .filter(|_| !args.drill)
         .map(async |it| {
-            is_there(&it.peer_address)
+            is_reachable(&it.peer_address)
                 .await
                 .then_some(it.peer_address.as_str())
         });

@@ -78,18 +78,18 @@ impl Roster {
                     at(instance)
                         .filter(|_| needs_delivery(task))
                         .for_each(|mailbox| {
-                            mailbox.put(|pending_changes| pending_changes.note(*task))
+                            mailbox.put(|pending_changes| pending_changes.note(*task));
                         });
                 }
                 Change::Instance(instance) => {
                     at(instance).for_each(|mailbox| {
-                        mailbox.put(|pending_changes| pending_changes.instance = true)
+                        mailbox.put(|pending_changes| pending_changes.instance = true);
                     });
                 }
                 Change::Node(_) => {
                     let all = list.values().flatten();
                     all.for_each(|mailbox| {
-                        mailbox.put(|pending_changes| pending_changes.nodes = true)
+                        mailbox.put(|pending_changes| pending_changes.nodes = true);
                     });
                 }
                 Change::Cluster(_)

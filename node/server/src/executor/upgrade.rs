@@ -8,7 +8,7 @@ use quorate_api::fleet::hooks;
 use quorate_api::json_body;
 use quorate_core::StateVersion;
 use quorate_core::state::{InstanceStatus, State};
-use quorate_core::upgrade::{Runs, plan};
+use quorate_core::upgrade::{NodeRelease, plan};
 use quorate_proto::peer::StatusRequest;
 use quorate_responses::admin;
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> B
     )
     .await
     .into_iter();
-    let members: Vec<Runs> = asked
+    let members: Vec<NodeRelease> = asked
         .map(|(member, reported)| {
             let record = state.node(member.node);
             let recorded = record.map(|record| (record.version.clone(), record.state_version));
@@ -64,7 +64,7 @@ pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> B
                 (reported.version, knows)
             });
             let (program, knows) = runs.or(recorded).unzip();
-            Runs {
+            NodeRelease {
                 node: member.node,
                 program: program.unwrap_or_default(),
                 knows,
@@ -85,7 +85,7 @@ pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> B
     })
 }
 
-fn shown(runs: Runs) -> admin::NodeVersion {
+fn shown(runs: NodeRelease) -> admin::NodeVersion {
     admin::NodeVersion {
         node_id: runs.node.0,
         version: runs.program,

@@ -47,7 +47,7 @@ impl Gateway {
             match written.flatten() {
                 Ok(digest) => tracing::info!(index, %digest, "backup sent"),
                 Err(error) => {
-                    tracing::warn!(index, %error, "a backup could not be sent completely")
+                    tracing::warn!(index, %error, "a backup could not be sent completely");
                 }
             }
         };

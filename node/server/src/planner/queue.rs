@@ -274,7 +274,7 @@ mod tests {
     use std::time::Duration;
 
     use quorate_core::Command;
-    use quorate_core::command::{Asked, NewInstance};
+    use quorate_core::command::{NewInstance, RequestedRules};
     use quorate_core::documents::{Capacity, DefinitionSpec, Document, Overrides};
     use quorate_core::ids::{ClusterName, NodeId};
     use quorate_core::placement::Rules;
@@ -369,7 +369,7 @@ mod tests {
             place: Place::Anywhere,
             rules: Rules::default(),
             strategy: Vec::new(),
-            asked: Asked::default(),
+            asked: RequestedRules::default(),
         };
         let queued = QueuedRequest {
             request: RequestId::from_u128(number),

@@ -76,6 +76,9 @@ impl Arguments {
         if self.schedules {
             flags.push_str(" --schedules");
         }
+        if self.clones {
+            flags.push_str(" --clones");
+        }
         if self.restores {
             flags.push_str(" --restores");
         }

@@ -122,7 +122,7 @@ impl Durability {
             let status = |state: &State| state.definition(id).map(|one| one.status);
             match (status(before), status(after)) {
                 (Some(_), None) => {
-                    context.broken(None, format!("task definition {id} disappeared"))
+                    context.broken(None, format!("task definition {id} disappeared"));
                 }
                 (Some(DefinitionStatus::Inactive), Some(DefinitionStatus::Active)) => {
                     context.broken(None, format!("task definition {id} is ACTIVE again"));

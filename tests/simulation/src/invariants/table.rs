@@ -193,17 +193,17 @@ rows! {
 
     "I18 occurrences", |settings| super::occurrences::Occurrences::new(settings.occurrences),
     "Each occurrence of a schedule starts exactly one task",
-    "docs/schedules.md",
+    "docs/reference/schedules.md",
     "Outages of more than five minutes, and a majority of wrong clocks, to which the policy for missed occurrences applies";
 
     "I20 outages", |settings| super::outages::Outages { applies: settings.has_only_outages },
     "No healthy task is stopped because of an outage of the control plane",
-    "docs/scheduling.md, lost instances; Kubernetes, node controller: rate limits on eviction",
+    "docs/reference/scheduling.md, lost instances; Kubernetes, node controller: rate limits on eviction",
     "Worlds in which machines fail too, and clusters of one instance";
 
     "I21 writers", |_| super::writers::Writers::default(),
     "At most one container runs with a sticky volume, unless an operator has used force",
-    "docs/task-definitions.md, sticky volumes",
+    "docs/reference/task-definitions.md, sticky volumes",
     "Services that want more than one task; copies of a machine";
 
     "I22 machines", |settings| controllers::of::<controllers::Machines>(settings.scenario),
@@ -228,7 +228,7 @@ rows! {
 
     "I27 rules", |settings| super::rules::Rules::new(settings.has_snapshots),
     "Each event that a rule matches starts exactly one task",
-    "docs/schedules.md",
+    "docs/reference/schedules.md",
     "Missed events in worlds with snapshots";
 }
 

@@ -170,10 +170,10 @@ impl Nemesis {
             OperatorAction::Join => operator::invite(cluster, None).await,
             OperatorAction::Replace(old) => operator::invite(cluster, node(old)).await,
             OperatorAction::Remove(old) => {
-                operator::call_for_node(cluster, "RemoveNode", node(old)).await
+                operator::call_for_node(cluster, "RemoveNode", node(old)).await;
             }
             OperatorAction::Transfer(next) => {
-                operator::call_for_node(cluster, "TransferLeader", node(next)).await
+                operator::call_for_node(cluster, "TransferLeader", node(next)).await;
             }
             OperatorAction::Promote(learner) => operator::promote(cluster, node(learner)).await,
             OperatorAction::Recover => operator::recover(cluster).await,
@@ -182,7 +182,7 @@ impl Nemesis {
                 operator::rehearse(cluster).await;
             }
             OperatorAction::Downgrade(target) => {
-                self.restart_with_release(target, StateVersion::CURRENT)
+                self.restart_with_release(target, StateVersion::CURRENT);
             }
             OperatorAction::Spoil(target, damage) => {
                 if let Some(id) = node(target) {

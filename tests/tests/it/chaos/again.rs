@@ -1,10 +1,11 @@
-//! What can be done again: a plan, the judging of a history, a round of a soak. And faults that prove nothing, which fail a run each time.
+//! Tests that a plan, the check of a history and a soak round are reproducible. Also tests that a fault with no proven effect
+//! fails the run.
 
 use serde_json::Value;
 
 use super::Ground;
 
-/// A process without room, while it is young and grows.
+/// An experiment that limits a newly started process while it is still growing.
 const ROOM: &str = "
 workload: {clients: 12, rate: 300, services: 0}
 steadyState: [{probe: api}, {probe: members}]
@@ -13,7 +14,7 @@ actions:
 recoverWithin: 30s
 ";
 
-/// A line that is late, lossy and narrow at once: each of it has a proof of its own.
+/// An experiment with delay, loss and limited bandwidth on one link. Each effect is verified separately.
 const LINE: &str = "
 workload: {clients: 6, rate: 60, services: 0}
 steadyState: [{probe: api}, {probe: members}]
@@ -22,7 +23,7 @@ actions:
 recoverWithin: 30s
 ";
 
-/// Nobody runs a task that could be killed.
+/// An experiment whose fault has no task to kill.
 const NOTHING: &str = "
 cluster: {nodes: 1, agents: 1}
 workload: {clients: 0, services: 0}
@@ -31,7 +32,7 @@ actions:
   nothing: {actionId: agent:task-kill, targets: {agents: a1}}
 ";
 
-/// All is well in the first round; in the second, it is not from its first fault on.
+/// An experiment that passes its first round, and fails from the first fault of its second round.
 const ROUNDS: &str = r#"
 cluster: {nodes: 1, agents: 1}
 allowQuorumLoss: true
@@ -52,22 +53,22 @@ fn a_plan_is_run_again_on_a_cluster_that_stays_and_judged_again() {
     ground.write("line.yaml", LINE);
     ground.ends(0, "cluster up --nodes 3 --agents 1");
     let said = ground.ends(0, "run room.yaml --out room");
-    assert!(said.contains("times out of room"), "{said}");
+    assert!(said.contains("memory limit hits"), "{said}");
     let said = ground.ends(0, "run line.yaml --seed 3 --out first");
-    for proof in ["packets delayed", "packets lost", "waits for a full line"] {
+    for proof in ["packets delayed", "packets lost", "rate limit hits"] {
         assert!(said.contains(proof), "{proof}: {said}");
     }
     ground.ends(0, "replay first/plan.json --out second");
     let plans = ["first", "second"].map(|run| ground.read(&format!("{run}/plan.json")));
     assert_eq!(plans[0], plans[1]);
     let judged = ground.ends(0, "check second");
-    assert!(judged.contains("every promise was kept"), "{judged}");
+    assert!(judged.contains("All invariants held."), "{judged}");
     let said = ground.ends(0, "stop");
-    assert!(said.contains("nothing runs"), "{said}");
+    assert!(said.contains("No experiment is running"), "{said}");
 
     ground.ends(0, "cluster pause nodes");
     let said = ground.ends(3, "cluster kill leader");
-    assert!(said.contains("no node says who leads"), "{said}");
+    assert!(said.contains("no node reports a leader"), "{said}");
     ground.ends(0, "cluster down");
     assert_eq!(ground.leftovers(), Vec::<String>::new());
 }
@@ -92,9 +93,9 @@ fn a_soak_goes_on_until_something_is_wrong_and_says_how_to_repeat_it() {
         "soak --hours 1 --round 2 --intensity 1 --experiment rounds.yaml --out soak",
     );
     for expected in [
-        "seed 1: all well",
+        "seed 1: passed",
         "seed 2: FAILED",
-        "again: quorate-chaos soak --hours 0.001 --round 2 --intensity 1 --seed 2 --experiment rounds.yaml",
+        "To repeat the round: quorate-chaos soak --hours 0.001 --round 2 --intensity 1 --seed 2 --experiment rounds.yaml",
     ] {
         assert!(said.contains(expected), "{expected}: {said}");
     }

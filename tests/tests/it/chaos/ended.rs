@@ -1,4 +1,4 @@
-//! Runs that end before their time: by `kill -9`, and because somebody says so.
+//! Tests chaos runs that end early, by `kill -9` or on request.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use quorate_tests::harness::eventually;
 
 use super::{Ground, SAID};
 
-/// Until a cluster serves and its first fault is there, on a busy machine.
+/// The timeout for the cluster to start and the first fault to begin, on a busy machine.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
@@ -53,11 +53,11 @@ async fn a_run_that_is_stopped_ends_in_order_and_is_judged_as_given_up() {
     .await;
 
     let said = ground.ends(0, "stop");
-    assert!(said.contains("the run has ended"), "{said}");
+    assert!(said.contains("The run has stopped."), "{said}");
     let status = running.wait().expect("the tool ends");
     assert_eq!(status.code(), Some(4), "{}", ground.read(SAID));
     assert_eq!(ground.leftovers(), Vec::<String>::new());
     let said = ground.ends(4, "check run");
-    assert!(said.contains("given up: interrupted"), "{said}");
+    assert!(said.contains("the run was aborted: interrupted"), "{said}");
     ground.ends(2, "stop");
 }

@@ -1,4 +1,4 @@
-//! What the tool says before it touches anything: to those who ask what is possible, and to those who ask for what is not.
+//! Tests the chaos tool's help and usage errors, which it prints before it changes anything.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -44,20 +44,20 @@ fn whoever_asks_for_what_is_not_there_is_told() {
     let ground = Ground::new();
     ground.write("wrong.json", "{}");
     for (words, expected) in [
-        ("run no-such", "lists those that need no file"),
+        ("run no-such", "lists the built-in experiments"),
         ("run leader-kill --seed x", "invalid value"),
         ("replay nothing.json", "nothing.json"),
-        ("replay wrong.json", "is no plan as `run` writes it"),
+        ("replay wrong.json", "is not a valid plan.json"),
         ("check nowhere", "read nowhere/history.jsonl"),
         ("stop", "there is no cluster in"),
-        ("soak --experiment leader-kill", "draws nothing"),
-        ("soak --hours 1e300", "no length of time"),
+        ("soak --experiment leader-kill", "has no `random` section"),
+        ("soak --hours 1e300", "is not a valid duration"),
     ] {
         let said = ground.ends(2, words);
         assert!(said.contains(expected), "{words}: {said}");
     }
     let said = ground.ends(0, "clean");
-    assert!(said.contains("nothing is left"), "{said}");
+    assert!(said.contains("Nothing to clean"), "{said}");
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn the_doctor_tells_programs_what_can_be_injected() {
 #[test]
 fn whoever_is_not_root_is_told_what_remains() {
     let ground = Ground::new();
-    // Nobody may look into the folder of the build.
+    // Copy the tool, because other users cannot read the build directory.
     let own = ground.path().join("tool");
     fs::copy(built("QUORATE_CHAOS_BIN", "quorate-chaos"), &own).expect("there is room");
     fs::set_permissions(ground.path(), Permissions::from_mode(0o755)).expect("it is ours");
@@ -111,7 +111,7 @@ fn whoever_is_not_root_is_told_what_remains() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{said}");
     assert!(
-        said.contains("Without root there are cp:node-kill, "),
+        said.contains("These actions work without root: cp:node-kill, "),
         "{said}"
     );
     assert!(!ground.directory().exists(), "no cluster was started");

@@ -1,5 +1,4 @@
-//! The runbook's commands as they stand, one after the other, by an operator at a shell of his own, on machines that each have a systemd; and a
-//! task that does not notice any of it.
+//! Runs the runbook's commands verbatim and in order, on machines with systemd. A running task must stay undisturbed throughout.
 
 mod machine_changes;
 mod site_loss;
@@ -9,7 +8,7 @@ use std::path::Path;
 
 use crate::machines::{Machines, steps};
 
-/// What the runbook takes for granted.
+/// The machine addresses that the runbook assumes.
 const MACHINES: [&str; 5] = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"];
 /// What has to happen before a section applies: three nodes are set up from the tarball, and later all but the first lose their disks.
 const PREPARATIONS: [(&str, &str); 2] = [(
@@ -29,7 +28,8 @@ const PREPARATIONS: [(&str, &str); 2] = [(
 #[test]
 fn every_command_of_the_runbook_does_what_stands_below_it() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    let text = fs::read_to_string(deploy.join("../docs/how-to/runbook.md")).expect("the runbook is there");
+    let text =
+        fs::read_to_string(deploy.join("../docs/how-to/runbook.md")).expect("the runbook is there");
     let mut steps = steps(&text);
     // These machines have no Docker, so `volume_backups`, `site_loss` and `machine_changes` run those sections.
     steps.retain(|step| {

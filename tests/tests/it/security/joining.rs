@@ -1,4 +1,4 @@
-//! Founding, joining, and the tokens that are refused.
+//! Tests creating a cluster, joining it, and the rejection of invalid join tokens.
 
 use std::fs;
 use std::io::Write as _;
@@ -15,7 +15,7 @@ use super::Site;
 
 const ENVIRONMENT: &str = "value-in-the-environment";
 const SECRET: &str = "value-of-the-secret";
-/// Sent without TLS, to show that the capture would hold the others.
+/// A control value sent without TLS, to prove that the capture would reveal unencrypted values.
 const CONTROL: &str = "value-in-plain-text";
 
 struct Capture(Child);
@@ -170,7 +170,7 @@ async fn a_token_that_is_refused_names_the_cause() {
         (expired, "expired at"),
         (revoked, "was revoked"),
         (used, "has been used"),
-        (altered(3), "not one of this cluster"),
+        (altered(3), "not issued by this cluster"),
         (altered(4), "another cluster"),
         (
             good.replace("agent-default", "node"),

@@ -2,6 +2,7 @@
 //! It reads the sources as text; it builds and starts nothing.
 
 mod allowed;
+mod manual;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -203,7 +204,7 @@ fn each_line(folder: &str, mut judge: impl FnMut(&str, &str) -> Option<String>) 
 fn assert_none_broken(broken: &[String]) {
     assert!(
         broken.is_empty(),
-        "the rules in docs/contributing.md are broken:\n  {}",
+        "the rules in docs/internals/contributing.md are broken:\n  {}",
         broken.join("\n  ")
     );
 }

@@ -113,9 +113,8 @@ impl Docker {
                     warn!(image, error, "the pull failed; using the cached image");
                 }
                 Err(error) => {
-                    return Err(StartError::CannotPull(format!(
-                        "cannot pull {image}: {error}"
-                    )));
+                    let reason = format!("cannot pull {image}: {error}");
+                    return Err(StartError::CannotPull(reason));
                 }
             }
         }

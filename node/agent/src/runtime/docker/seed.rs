@@ -4,7 +4,7 @@
 //! A marker file is written before the volume is created, and removed once the content is on disk. An existing volume is seeded
 //! again only if its marker still exists.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use quorate_resources::extensions::SEED_ROOT;
 

@@ -2,7 +2,8 @@
 //! refused or not applied, and the members that are passed to agents as JSON.
 //!
 //! Features are derived from the stored document and are not replicated, so they also cover definitions that an older release registered.
-//! Only the leader's decisions and the answers of the API may use them; `apply` must not.
+//! `apply` reads `completes_within` and `read_only_volumes`, so a change to how those two are derived needs a new state version.
+//! Only the leader's decisions and the responses of the API may use the other features.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

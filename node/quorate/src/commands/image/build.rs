@@ -181,7 +181,7 @@ mod tests {
         for name in ["a.md", "build/x/y", "tmp", "x/y/cache/z"] {
             assert!(ignored.has(Path::new(name)), "{name}");
         }
-        for name in ["README.md", "docs/a.md", "x/build", "build/kept/z", "a"] {
+        for name in ["README.md", "notes/a.md", "x/build", "build/kept/z", "a"] {
             assert!(!ignored.has(Path::new(name)), "{name}");
         }
     }

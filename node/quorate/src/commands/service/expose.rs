@@ -214,7 +214,7 @@ async fn rolling_service(args: &ExposeArgs, client: &Client) -> Result<ecs::Serv
             Exit::Usage,
             "only a service with rolling deployments can be exposed this way",
         )
-        .next("set its loadBalancers yourself: see docs/load-balancing.md"));
+        .next("set its loadBalancers yourself: see docs/reference/load-balancing.md"));
     }
     Ok(service.value)
 }

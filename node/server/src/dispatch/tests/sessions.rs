@@ -201,7 +201,7 @@ async fn a_connected_agent_is_told_once_that_the_fleet_has_grown() {
         match first.next_but_nodes().await {
             Some(Incoming::Heartbeat(reply)) if reply.heartbeat_ms == 0 => {}
             Some(Incoming::Heartbeat(reply)) => {
-                told.push((size, reply.heartbeat_ms, reply.silence_ms))
+                told.push((size, reply.heartbeat_ms, reply.silence_ms));
             }
             other => panic!("{other:?}"),
         }

@@ -6,7 +6,7 @@ use std::fmt::{self, Write as _};
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
-use quorate_core::history::{At, Cause, Passed};
+use quorate_core::history::{AppliedEntry, At, Cause};
 use quorate_core::ids::{ClusterName, TaskId};
 use quorate_core::{Change, Command, Item, Millis, State};
 use quorate_responses::admin;
@@ -83,11 +83,11 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
 fn differences(
     cx: &Context<'_>,
     states: [&State; 2],
-    passed: &[Passed],
+    passed: &[AppliedEntry],
     cluster: Option<&ClusterName>,
     without_tasks: bool,
 ) -> (Vec<admin::Change>, usize) {
-    let mut touched: BTreeMap<&Change, Vec<(&Passed, &Cause)>> = BTreeMap::new();
+    let mut touched: BTreeMap<&Change, Vec<(&AppliedEntry, &Cause)>> = BTreeMap::new();
     for entry in passed
         .iter()
         .take_while(|it| it.index <= states[1].applied_index())

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_client_token, check_length, check_list};
 use quorate_core::Reply;
-use quorate_core::command::{Asked, ClientToken};
+use quorate_core::command::{ClientToken, RequestedRules};
 use quorate_core::documents::{Tag, Tags, tags};
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::run_request::{Place, RunTaskRequest};
@@ -333,10 +333,10 @@ impl LaunchRequest {
             token: None,
             place: Place::Anywhere,
             network,
-            asked: Asked {
+            asked: RequestedRules {
                 constraints,
                 strategies,
-                ..Asked::default()
+                ..RequestedRules::default()
             },
         })
     }

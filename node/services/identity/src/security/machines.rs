@@ -92,7 +92,7 @@ pub fn use_token(
         .parse::<JoinToken>()
         .ok()
         .filter(|text| is_authentic(cx.keychain, text) && request.key.len() == 64);
-    let text = text.ok_or_else(|| Exception::client("The token is not one of this cluster."))?;
+    let text = text.ok_or_else(|| Exception::client("The token was not issued by this cluster. Create a new token with `quorate token create`."))?;
     // An agent keeps its token in its settings after the cluster has forgotten it.
     if let (MachineRole::Agent(cluster), Some(machine)) =
         (&text.role, Machine::find(cx.state, &request.key))
@@ -104,7 +104,9 @@ pub fn use_token(
     }
     let mut token = tokens::find(cx.state, &text.id)?;
     if !tokens::is_of_row(cx.keychain, &text, &token) {
-        return Err(Exception::client("The token is not one of this cluster."));
+        return Err(Exception::client(
+            "The token was not issued by this cluster. Create a new token with `quorate token create`.",
+        ));
     }
     match (request.role.as_str(), token.data.cluster.clone()) {
         ("agent", Some(cluster)) => enroll_agent(cx, &request, cluster, token, changes),

@@ -93,7 +93,7 @@ impl Machine {
         let inner = self.inner.lock();
         // The simulated engine treats a created container as one that is about to run, which is not true after a boot from this image.
         let mut containers = inner.containers.clone();
-        containers.retain(|_, it| it.state != super::Seen::Created);
+        containers.retain(|_, it| it.state != super::ListedState::Created);
         DiskImage {
             identity: inner.identity.clone(),
             assignments: inner.assignments.clone(),

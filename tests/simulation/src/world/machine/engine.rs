@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate_agent::runtime::options::Condition;
 use quorate_agent::runtime::{
-    ContainerSpec, HealthStatus, Key, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
-    StopSignal,
+    ContainerSpec, HealthStatus, Key, ListedContainer, ListedState, Runtime, RuntimeError,
+    StartError, Started, StopSignal,
 };
 use quorate_proto::agent::{self as wire, VolumeCopy};
 use quorate_resources::copy_mark::CopyMark;
@@ -69,7 +69,10 @@ impl Machine {
     fn make(&self, spec: &ContainerSpec, behaviour: Behaviour) -> (String, bool) {
         let mut inner = self.inner.lock();
         if let Some(container) = inner.containers.get(&spec.tag.key) {
-            return (container.id.clone(), container.state == Seen::Created);
+            return (
+                container.id.clone(),
+                container.state == ListedState::Created,
+            );
         }
         for dependency in &spec.options.depends_on {
             let key = Key {
@@ -90,7 +93,7 @@ impl Machine {
             id: id.clone(),
             tag: spec.tag.clone(),
             behaviour,
-            state: Seen::Created,
+            state: ListedState::Created,
             health: spec.health_check.as_ref().map(|_| HealthStatus::Unknown),
             started: None,
             ended: None,
@@ -111,7 +114,7 @@ impl Machine {
         inner
             .containers
             .get(key)
-            .is_none_or(|container| matches!(container.state, Seen::Exited(_)))
+            .is_none_or(|container| matches!(container.state, ListedState::Exited(_)))
     }
 }
 
@@ -133,13 +136,13 @@ impl super::Inner {
 }
 
 /// Whether a container in this state meets the condition, or has met it. Simulated containers are healthy when they start.
-fn is_met(condition: Condition, state: Option<&Seen>) -> bool {
+fn is_met(condition: Condition, state: Option<&ListedState>) -> bool {
     match (condition, state) {
-        (_, None | Some(Seen::Created)) => false,
+        (_, None | Some(ListedState::Created)) => false,
         (Condition::Start | Condition::Healthy, _)
-        | (Condition::Complete, Some(Seen::Exited(_))) => true,
-        (Condition::Success, Some(Seen::Exited(exit))) => exit.code == Some(0),
-        (Condition::Complete | Condition::Success, Some(Seen::Running)) => false,
+        | (Condition::Complete, Some(ListedState::Exited(_))) => true,
+        (Condition::Success, Some(ListedState::Exited(exit))) => exit.code == Some(0),
+        (Condition::Complete | Condition::Success, Some(ListedState::Running)) => false,
     }
 }
 
@@ -152,7 +155,7 @@ impl Runtime for Engine {
         ("simulated", "1".to_owned())
     }
 
-    async fn list(&self, instances: &[String]) -> Result<Vec<Sighting>, RuntimeError> {
+    async fn list(&self, instances: &[String]) -> Result<Vec<ListedContainer>, RuntimeError> {
         self.take(LIST).await;
         self.check("list containers")?;
         let inner = self.machine.inner.lock();
@@ -215,7 +218,7 @@ impl Runtime for Engine {
             .map_err(|error| StartError::CannotStart(error.to_string()))?;
         let reset = self.machine.change(key, |container, _| {
             if container.ended.take().is_some() {
-                container.state = Seen::Created;
+                container.state = ListedState::Created;
             }
             Some(container.id.clone())
         });

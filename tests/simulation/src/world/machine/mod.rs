@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_agent::runtime::{Exit, Health, HealthStatus, Key, Seen, Sighting, Tag};
+use quorate_agent::runtime::{Exit, Health, HealthStatus, Key, ListedContainer, ListedState, Tag};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::Notify;
@@ -121,7 +121,7 @@ struct Container {
     id: String,
     tag: Tag,
     behaviour: Behaviour,
-    state: Seen,
+    state: ListedState,
     /// `None` if the container has no health check.
     health: Option<HealthStatus>,
     started: Option<Duration>,
@@ -198,7 +198,7 @@ impl Machine {
             let running = inner
                 .containers
                 .iter()
-                .filter(|(_, container)| container.state == Seen::Running);
+                .filter(|(_, container)| container.state == ListedState::Running);
             running.map(|(key, _)| key.clone()).collect()
         };
         for key in running {
@@ -258,7 +258,7 @@ impl Machine {
             for health in [HealthStatus::Unhealthy, HealthStatus::Healthy] {
                 tokio::time::sleep(after).await;
                 machine.change(&key, |container, _| {
-                    let is_it = container.id == id && container.state == Seen::Running;
+                    let is_it = container.id == id && container.state == ListedState::Running;
                     is_it.then(|| container.health = container.health.map(|_| health))
                 });
             }
@@ -276,10 +276,10 @@ impl Machine {
     /// Starts a container, if it is still in the `Created` state.
     fn begin(&self, key: &Key) {
         let begun = self.change(key, |container, now| {
-            if container.state != Seen::Created {
+            if container.state != ListedState::Created {
                 return None;
             }
-            container.state = Seen::Running;
+            container.state = ListedState::Running;
             container.started = Some(now);
             container.health = container.health.map(|_| HealthStatus::Healthy);
             Some((container.id.clone(), container.behaviour))
@@ -299,11 +299,11 @@ impl Machine {
     fn end(&self, key: &Key, code: i32) {
         let at_ms = i64::try_from(self.clock.wall_ms()).unwrap_or(i64::MAX);
         let ended = self.change(key, |container, now| {
-            if container.state != Seen::Running {
+            if container.state != ListedState::Running {
                 return None;
             }
             container.ended = Some(now);
-            container.state = Seen::Exited(Exit {
+            container.state = ListedState::Exited(Exit {
                 code: Some(code),
                 reason: String::new(),
                 never_started: false,
@@ -361,8 +361,8 @@ impl Inner {
 }
 
 impl Container {
-    fn sighting(&self) -> Sighting {
-        Sighting {
+    fn sighting(&self) -> ListedContainer {
+        ListedContainer {
             tag: self.tag.clone(),
             runtime_id: self.id.clone(),
             state: self.state.clone(),
@@ -376,8 +376,8 @@ impl Container {
     /// A snapshot for the invariants, or `None` if the container never started.
     fn view(&self) -> Option<ContainerView> {
         let exit = match &self.state {
-            Seen::Exited(exit) => exit.code.unwrap_or(0),
-            Seen::Created | Seen::Running => 0,
+            ListedState::Exited(exit) => exit.code.unwrap_or(0),
+            ListedState::Created | ListedState::Running => 0,
         };
         Some(ContainerView {
             id: self.id.clone(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_agent::VolumeRunner;
-use quorate_agent::runtime::Seen;
+use quorate_agent::runtime::ListedState;
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{SavedVolume, VolumeStep, VolumeStepReport};
 use quorate_resources::copy_mark::CopyMark;
@@ -66,7 +66,8 @@ impl Machine {
                     .containers
                     .values()
                     .filter(|it| {
-                        !it.tag.sticky_volumes.is_empty() && !matches!(it.state, Seen::Exited(_))
+                        !it.tag.sticky_volumes.is_empty()
+                            && !matches!(it.state, ListedState::Exited(_))
                     })
                     .count();
                 let whole = inner

@@ -5,7 +5,7 @@ use quorate_core::command::{
 };
 use quorate_core::documents::{Document, RevisionSpec, Scheduling, ServiceConstraint, ServiceSpec};
 use quorate_core::ids::{ClusterName, DeploymentId, ServiceKey, TaskId};
-use quorate_core::state::{Crowd, Service};
+use quorate_core::state::{RebalanceNeed, Service};
 use quorate_core::{Command, Reply};
 
 use super::super::forge::{Table, forge};
@@ -170,7 +170,7 @@ impl Harness {
             settled_of: Vec::new(),
             look_at: None,
             wants_room: false,
-            crowd: Crowd::None,
+            crowd: RebalanceNeed::None,
         }
     }
 }
