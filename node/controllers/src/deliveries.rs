@@ -19,14 +19,15 @@ const PAUSE_MAX_MS: u64 = 60_000;
 const FAILURES_MAX: u32 = 1440;
 /// The (message count, bytes) retained for a failing recipient, so that it cannot fill the shared queue. The newest messages are kept.
 const KEPT_MAX: (usize, usize) = (1000, 8 << 20);
-/// From this queue usage on, the smaller limit `KEPT_IF_CROWDED` applies.
+/// When the queue is at least this full, the smaller limit `KEPT_IF_CROWDED` applies.
 const CROWDED_PERCENT: usize = 75;
 const KEPT_IF_CROWDED: (usize, usize) = (20, 1 << 20);
-/// From this queue usage on, a slow recipient counts as failing. Usage can exceed 100% because alarms are never rejected.
+/// When the queue is at least this full, a slow recipient counts as failing. Usage can exceed 100% because alarms are never rejected.
 const OVERFULL_PERCENT: usize = 150;
 /// A recipient counts as failing after this many consecutive failures.
 const OUTAGE_FAILURES: u64 = 10;
-/// How many of a recipient's oldest messages later messages may overtake. This limits the requests to an endpoint that always fails.
+/// How many of a recipient's messages that await a retry can be skipped to send a newer message. This limits the requests to an endpoint
+/// that always fails.
 const OVERTAKEN_MAX: usize = 10;
 /// After this many failures, about half an hour, later messages may overtake. The message itself may be why the recipient appears
 /// to be down.

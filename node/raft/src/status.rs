@@ -36,7 +36,7 @@ pub struct Status {
     pub snapshot_index: u64,
     /// On the leader: up to where each node's log is known to match.
     pub matched: BTreeMap<NodeId, u64>,
-    /// Items that wait for their outcome.
+    /// The number of proposals that await their result.
     pub proposals_pending: usize,
     /// Why consensus has stopped, if it has.
     pub stopped: Option<StopReason>,
@@ -66,9 +66,9 @@ impl Status {
 
 /// Whether `there` is true for a majority of every voter set.
 pub fn is_quorum(quorums: &[BTreeSet<NodeId>], there: impl Fn(&NodeId) -> bool) -> bool {
-    let has_half =
+    let has_majority =
         |set: &BTreeSet<NodeId>| 2 * set.iter().filter(|node| there(node)).count() > set.len();
-    quorums.iter().all(has_half)
+    quorums.iter().all(has_majority)
 }
 
 /// The sets of voters of a membership.

@@ -1,6 +1,6 @@
 //! Tests that this build opens the data directories and backups of each earlier release, and returns the same API responses.
 //!
-//! The archive of a1446a1 has three nodes (both log engines, a snapshot and later entries), their settings, a backup, keys that open nothing else, and
+//! The archive of a1446a1 has three nodes (both log engines, a snapshot and later entries), their settings, a backup, test-only keys, and
 //! the release's answers in `expected.json`. Its nodes use fixed ports, which are free in the test's own network namespace.
 
 use std::fs;
@@ -65,7 +65,7 @@ fn what_16aaf3d_stored_opens_whole() {
     open_release("16aaf3d");
 }
 
-/// That release also stored an image and a volume's repository.
+/// The fixture of 0.2.0 also has a container image and a volume's backup repository.
 #[test]
 fn what_c386eb15_stored_opens_whole() {
     open_release("c386eb15");

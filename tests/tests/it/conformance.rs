@@ -25,24 +25,24 @@ const DEFINITION: &str = r#"{
 #[tokio::test]
 async fn the_aws_cli_does_the_main_job_on_a_follower_with_processes() {
     let cluster = TestCluster::start(|_| {}).await;
-    let judge = before_a_follower(&cluster).await;
-    the_main_job(&cluster, &Aws::of(judge.environment()));
+    let judge = proxy_for_follower(&cluster).await;
+    basic_workflow(&cluster, &Aws::of(judge.environment()));
     judge.finish();
 }
 
 #[tokio::test]
 async fn the_second_aws_cli_does_the_main_job_on_a_follower() {
     let cluster = TestCluster::start(|_| {}).await;
-    let judge = before_a_follower(&cluster).await;
-    the_main_job(&cluster, &Aws::second(&judge));
+    let judge = proxy_for_follower(&cluster).await;
+    basic_workflow(&cluster, &Aws::second(&judge));
     judge.finish();
 }
 
 #[tokio::test]
 async fn the_aws_cli_does_the_main_job_on_a_follower_with_containers() {
     let cluster = TestCluster::start(|options| options.runtime = Runtime::Docker).await;
-    let judge = before_a_follower(&cluster).await;
-    let tasks = the_main_job(&cluster, &Aws::of(judge.environment()));
+    let judge = proxy_for_follower(&cluster).await;
+    let tasks = basic_workflow(&cluster, &Aws::of(judge.environment()));
     judge.finish();
     for task in tasks {
         let left = run(
@@ -71,7 +71,7 @@ fn the_judge_finds_each_mistake() {
 #[tokio::test]
 async fn boto3_does_the_main_job_on_a_follower() {
     let cluster = TestCluster::start(|_| {}).await;
-    let judge = before_a_follower(&cluster).await;
+    let judge = proxy_for_follower(&cluster).await;
     let printed = judge.python("main_job.py", &[]);
     assert!(printed.ends_with("main job done\n"), "{printed}");
     judge.finish();
@@ -80,7 +80,7 @@ async fn boto3_does_the_main_job_on_a_follower() {
 #[tokio::test]
 async fn boto3_pages_and_waits_on_a_follower() {
     let cluster = TestCluster::start(|_| {}).await;
-    let judge = before_a_follower(&cluster).await;
+    let judge = proxy_for_follower(&cluster).await;
     let printed = judge.python("pages_and_waiters.py", &[]);
     assert!(printed.ends_with("pages and waiters done\n"), "{printed}");
     judge.finish();
@@ -89,7 +89,7 @@ async fn boto3_pages_and_waits_on_a_follower() {
 #[tokio::test]
 async fn boto3_asks_sts_ec2_and_ssm_on_a_follower() {
     let cluster = TestCluster::start(|_| {}).await;
-    let judge = before_a_follower(&cluster).await;
+    let judge = proxy_for_follower(&cluster).await;
     let printed = judge.python("side_services.py", &[]);
     assert!(printed.ends_with("side services done\n"), "{printed}");
     judge.finish();
@@ -106,7 +106,7 @@ async fn boto3_speaks_rest_json_to_a_follower() {
 #[tokio::test]
 async fn the_javascript_client_does_the_main_job_on_a_follower() {
     let cluster = TestCluster::start(|_| {}).await;
-    let judge = before_a_follower(&cluster).await;
+    let judge = proxy_for_follower(&cluster).await;
     let script = client("javascript/main_job.cjs");
     let script = script.to_str().expect("the path is text");
     does_the_main_job(&judge.run(Path::new("node"), &[script]));
@@ -116,7 +116,7 @@ async fn the_javascript_client_does_the_main_job_on_a_follower() {
 #[tokio::test]
 async fn the_rust_sdk_does_the_main_job_on_a_follower() {
     let cluster = TestCluster::start(|_| {}).await;
-    let judge = before_a_follower(&cluster).await;
+    let judge = proxy_for_follower(&cluster).await;
     let program = built("QUORATE_RUST_SDK", "quorate-rust-sdk");
     does_the_main_job(&judge.run(&program, &[]));
     judge.finish();
@@ -136,7 +136,7 @@ async fn ecs_deploy_deploys_scales_runs_and_rolls_back_on_a_follower() {
         options.node_arguments = vec!["--healthy-after=3s".to_owned()];
     })
     .await;
-    let judge = before_a_follower(&cluster).await;
+    let judge = proxy_for_follower(&cluster).await;
     let program = tool("QUORATE_ECS_DEPLOY", "ecs");
     let ecs_deploy = |arguments: &[&str]| {
         let output = judge.run(&program, arguments);
@@ -186,14 +186,14 @@ async fn ecs_deploy_deploys_scales_runs_and_rolls_back_on_a_follower() {
     judge.finish();
 }
 
-async fn before_a_follower(cluster: &TestCluster) -> Judge {
+async fn proxy_for_follower(cluster: &TestCluster) -> Judge {
     let follower = cluster.followers().await.remove(0);
     Judge::before(cluster, &follower)
 }
 
 /// Runs the basic workflow: creates a cluster and a task definition, then runs and stops three tasks with waiters. Lists and
 /// describes each resource.
-fn the_main_job(cluster: &TestCluster, aws: &Aws) -> Vec<String> {
+fn basic_workflow(cluster: &TestCluster, aws: &Aws) -> Vec<String> {
     let account = &cluster.identity().account;
 
     let identity = aws.run(&["sts", "get-caller-identity"]);

@@ -18,7 +18,7 @@ const LINE_BYTES_MAX: usize = 4000;
 const BYTES_MAX: usize = 200_000;
 const DOWNLOAD_BYTES_MAX: usize = 16 << 20;
 const DOWNLOAD_PAGES_MAX: usize = 50;
-/// The parameters that choose lines.
+/// The query parameters that filter lines: a regex (`q`), a task id prefix (`of`) and a time range.
 const FILTERS: [&str; 4] = ["q", "of", "from", "to"];
 /// How far back a service's logs are read by default, so that its stopped tasks do not fill the pagination token.
 const SERVICE_SPAN_MS: i64 = 86_400_000;

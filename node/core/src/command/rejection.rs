@@ -85,7 +85,7 @@ pub enum Rejection {
     /// Something may have started using an image since its expiry was decided.
     #[error("an expired image may be in use")]
     ImageInUse,
-    /// The node voted with another disk before.
+    /// This node id is already registered with a different Raft store.
     #[error("node {node} is known with another store, {known}")]
     NodeHasOtherStore {
         /// The node.
@@ -93,7 +93,7 @@ pub enum Rejection {
         /// The store it is known with.
         known: StoreId,
     },
-    /// The program of a node is older than the version that the cluster has, or would get.
+    /// A node's binary is too old for the cluster's current or requested version.
     #[error(transparent)]
     Outdated(#[from] Outdated),
     /// DeleteCluster with services that are not INACTIVE.

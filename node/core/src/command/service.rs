@@ -74,7 +74,8 @@ pub struct ServiceStep {
     pub seen_changes: u64,
     /// The service's count of lost tasks at planning time. A step that stops tasks is rejected if the count has risen.
     pub seen_losses: u64,
-    /// Instances that the same pass declared lost. A loss is rejected if the agent has returned. This step is then rejected too,
+    /// Instances that the same pass declared lost. The command that marks an instance as lost is rejected if its agent has reconnected.
+    /// This step is then rejected too,
     /// as long as the service has tasks on that instance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<InstanceId>,
@@ -89,14 +90,14 @@ pub struct ServiceStep {
     pub turns: Vec<Transition>,
     /// Its service events.
     pub events: Vec<NewEvent>,
-    /// Topics whose cause is gone, so that their next event is not suppressed as a repeat.
+    /// Kinds of service event whose condition has cleared, so that their next event is not suppressed as a repeat.
     pub settled: Vec<Topic>,
-    /// Topics whose cause is gone, for individual task sets.
+    /// Kinds of service event whose condition has cleared, for individual task sets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub settled_of: Vec<(DeploymentId, Topic)>,
     /// When to reconcile the service again. `None` means only after a change.
     pub look_at: Option<Millis>,
-    /// Whether a task found no room.
+    /// Whether a placement failed for lack of capacity.
     pub wants_room: bool,
     /// The kind of new instance that would let the service spread its tasks more evenly.
     #[serde(default)]

@@ -44,7 +44,8 @@ impl Forward {
     /// Builds the client's response from the upstream resolver's response.
     pub(super) fn finish(self, upstream: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let mut response = self.response;
-        // Shorten the negative TTL of `.internal` names. The root zone denies them for a day, but a service can get one at any time.
+        // Shorten the negative TTL of `.internal` names. The root zone's NXDOMAIN can be cached for a day, but a service may take such a
+        // name at any time.
         let is_internal = response.queries.iter().any(|query| {
             labels(query)
                 .last()
@@ -78,7 +79,7 @@ impl Forward {
     }
 }
 
-/// The response code for one of the cluster's names, and how many of its last labels are its zone.
+/// The response code for one of the cluster's names, and the number of labels in its zone's name.
 type Found = (ResponseCode, usize);
 
 /// Answers only for balancers, their domains and public zones, as an authoritative server does.

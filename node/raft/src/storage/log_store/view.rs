@@ -94,7 +94,7 @@ impl View {
         }
     }
 
-    /// Adds entries and returns the number under which [`View::durable`] later reports them.
+    /// Adds entries and returns a sequence number to pass to [`View::durable`] once they are on disk.
     pub(super) fn append(&mut self, entries: &[Entry]) -> u64 {
         self.recent.appended += 1;
         for entry in entries {

@@ -23,8 +23,8 @@ async fn callers_at_other_nodes_hear_that_the_leader_has_no_room() {
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let create = |name: &str| call("CreateCluster", &json!({ "clusterName": name }));
     let admission = &cluster.on(leader).admission;
-    let let_in = iter::from_fn(|| admission.admit(SubmitRequest::default()));
-    let let_in: Vec<_> = let_in.collect();
+    let admitted = iter::from_fn(|| admission.admit(SubmitRequest::default()));
+    let admitted: Vec<_> = admitted.collect();
 
     let refused = cluster.on(follower).call(create("theirs")).await;
     assert_eq!(
@@ -34,7 +34,7 @@ async fn callers_at_other_nodes_hear_that_the_leader_has_no_room() {
     let own = cluster.on(leader).call(create("own")).await;
     assert_eq!(own.status, 200, "{}", body(&own));
 
-    drop(let_in);
+    drop(admitted);
     let made = cluster.on(follower).call(create("theirs")).await;
     assert_eq!(made.status, 200, "{}", body(&made));
 }

@@ -9,7 +9,7 @@ use quorate_services_base::request::{Given as _, refuse_others, validation};
 
 use crate::cloudwatch::metric::{self, MetricId, Samples};
 
-/// Samples that are this old have mostly reached the nodes.
+/// Queries end at least this many seconds in the past, so that samples have time to arrive.
 const SETTLE_S: i64 = 2;
 
 /// A statistic of a metric over consecutive periods.
@@ -18,13 +18,13 @@ pub struct Query {
     statistic: Statistic,
     unit: Option<String>,
     pub period_s: i64,
-    /// By how much the periods slide.
+    /// The query window advances in steps of at least this many seconds.
     step_s: i64,
 }
 
 impl Query {
     pub fn new(id: MetricId, unit: Option<String>, statistic: Statistic, period_s: i64) -> Self {
-        // A sum of values that come once a minute is right only for whole minutes.
+        // Some metrics arrive once a minute, so sums and counts are correct only over whole minutes.
         let step_s = if matches!(statistic, Statistic::Sum | Statistic::SampleCount) {
             period_s.min(60)
         } else {

@@ -1,4 +1,6 @@
-//! Decides where a listener is served. A listener is rejected if its clients could end up at another balancer.
+//! Decides where a listener is served. By default, a listener uses a port of the ingress instances, which are the machines that run load
+//! balancers. A balancer with a floating address uses that address instead. A listener is rejected if its clients could end up at another
+//! balancer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,7 +21,8 @@ use super::rows::{self, FLOATING_TAG, misconfigured};
 use crate::acm::rows::Certificate;
 use crate::route53::rows::zones;
 
-/// These ports are below the ephemeral ports, and below the ports that tasks get.
+/// Tasks reach an internal balancer at a fixed address, and that traffic is translated to one of these ports on an ingress instance. These
+/// ports are below the ephemeral ports, and below the ports that tasks get.
 const GATEWAY_PORTS: Range<u16> = 28_000..29_000;
 
 /// All balancers with their listeners.
@@ -47,7 +50,7 @@ impl Ports {
             .flat_map(|(balancer, all)| all.iter().map(|one| (&balancer.data, &one.data)))
     }
 
-    /// The listeners of other balancers that have the same socket of the ingress instances.
+    /// The listeners of other balancers that need the same socket as `own` on the ingress instances.
     fn neighbours<'a>(
         &'a self,
         own: &'a Listener,
@@ -59,14 +62,15 @@ impl Ports {
         })
     }
 
-    /// Decides where a listener with a new port or protocol is served.
+    /// Decides where a listener with a new port or protocol is served. On a port conflict, an internal balancer's listener is served only
+    /// on the task network (`is_private`). Any other conflict is an error.
     pub(super) fn place(
         &self,
         cx: &Context<'_>,
         balancer: &LoadBalancer,
         listener: &mut Listener,
     ) -> Result<(), Exception> {
-        // A stack may be applied before any machine has joined.
+        // Without instances, assume that there will be a task network, so that a stack can be applied first.
         let has_network = cx.state.has_any_task_network() || cx.state.instances().next().is_none();
         listener.is_private = false;
         match self.check(balancer, listener) {
