@@ -67,12 +67,13 @@ pub(super) fn text(text: &str) -> String {
         }
         _ => word.to_owned(),
     };
+    let words = |part: &str| String::from_iter(part.split_inclusive(is_delimiter).map(word));
     let line = |line: &str| match [" output=", "\"output\":"]
         .into_iter()
         .find_map(|field| line.split_once(field))
     {
-        Some((before, _)) => format!("{before} output={REMOVED}\n"),
-        None => line.split_inclusive(is_delimiter).map(word).collect(),
+        Some((before, _)) => format!("{} output={REMOVED}\n", words(before)),
+        None => words(line),
     };
     text.split_inclusive('\n').map(line).collect()
 }
@@ -94,6 +95,10 @@ mod tests {
         assert_eq!(
             text("join=\"qrt1.agent.s@a:1\" at https://me:s@host/x\nfailed output=s s\n"),
             "join=\"[removed]\" at https://[removed]@host/x\nfailed output=[removed]\n"
+        );
+        assert_eq!(
+            text("checked qrt1.agent.s output=s\n"),
+            "checked [removed] output=[removed]\n"
         );
     }
 }
