@@ -158,12 +158,9 @@ impl Machines {
     }
 }
 
-/// Stands in for `scp FILE root@MACHINE:FILE` and `scp root@MACHINE:FILE FILE`.
+/// Stands in for `scp FILE root@MACHINE:FILE`.
 const SCP_SCRIPT: &str = r#"#!/bin/sh
-case $1 in
-root@*) umask 077; ssh "${1%%:*}" "cat ${1#*:}" >"$2" ;;
-*) ssh "${2%%:*}" "cat >${2#*:} && chmod $(stat -c %a "$1") ${2#*:}" <"$1" ;;
-esac
+ssh "${2%%:*}" "cat >${2#*:} && chmod $(stat -c %a "$1") ${2#*:}" <"$1"
 "#;
 
 /// Returns a script that stands in for `ssh root@MACHINE COMMAND`.
