@@ -15,7 +15,8 @@
 //! - *Task network*: the VXLAN overlay that connects tasks across instances.
 //! - *Sticky volume*: a volume that ties its tasks to the instance with its data. A *copy* is one generation of that data on one machine.
 //!
-//! The only control-plane crates that the agent uses are `quorate-proto`, `quorate-pki` and `quorate-logstore`.
+//! The only control-plane crates that the agent uses are `quorate-proto`, `quorate-pki`, `quorate-logstore`, `quorate-resources`
+//! and `quorate-volumes`.
 
 mod addresses;
 mod agent;

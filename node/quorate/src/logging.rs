@@ -35,7 +35,7 @@ pub(crate) struct LogArgs {
     #[serde(skip_serializing_if = "Option::is_none")]
     log_format: Option<String>,
     /// Log filter in RUST_LOG syntax: a level, or a comma-separated list of TARGET=LEVEL. A node's targets are quorate_server and
-    /// quorate_raft; the first covers both unless you name the second. Libraries other than openraft log nothing below info
+    /// quorate_raft. The Raft target inherits the server's level by default. Among libraries, only openraft has debug and trace output
     /// [default: info for Quorate, warn for the rest]
     #[arg(long, value_name = "FILTER")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -120,7 +120,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Show what needs attention, then nodes and clusters
+    /// Show current problems, and list the nodes and ECS clusters
     Status {
         /// Exit with 1 if anything needs attention
         #[arg(long)]
@@ -224,7 +224,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Show the machines of capacity providers with managed scaling
+    /// List the machines of each capacity provider that uses managed scaling
     Capacity {
         #[command(flatten)]
         client_args: ClientArgs,

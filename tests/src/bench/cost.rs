@@ -44,8 +44,11 @@ struct Row {
 /// Measures each load as often as the options say, and prints the medians. There is no goal to miss.
 ///
 /// # Errors
-/// If the cluster does not serve.
+/// If `--only` names an unknown row, or the cluster does not serve.
 pub async fn cost(options: &Options) -> Result<bool> {
+    if let Some(name) = &options.only {
+        check_row_name(name)?;
+    }
     let folder = tempfile::tempdir().context("make a folder for the data")?;
     let cluster = options.cluster(folder.path().join("quorate"));
     let mut quorate = Cluster::launch(&cluster).context("start quorate")?;
@@ -92,6 +95,19 @@ pub async fn cost(options: &Options) -> Result<bool> {
         println!("{}", json!({"benchmark": "cost", "rows": rows}));
     }
     Ok(true)
+}
+
+/// Rejects a value of `--only` that would select no row.
+fn check_row_name(name: &str) -> Result<()> {
+    let mut names = LOADS.map(|(operation, _)| operation.name()).to_vec();
+    names.dedup();
+    names.push(Call::RunTask.name());
+    anyhow::ensure!(
+        names.contains(&name),
+        "--only names the unknown row `{name}`. Choose one of: {}",
+        names.join(", ")
+    );
+    Ok(())
 }
 
 /// Measures one load for the configured number of rounds.

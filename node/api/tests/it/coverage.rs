@@ -13,7 +13,7 @@ fn note(operation: &'static str) -> (&'static str, String) {
     match find("ecs", operation) {
         Ok(_) if operation == "SubmitAttachmentStateChanges" => (
             "works",
-            "answered by any node; an attachment follows its task, so any change is refused"
+            "answered by any node; rejects every change, because Quorate derives an attachment's status from its task"
                 .to_owned(),
         ),
         Ok(row) => match row.kind() {
@@ -35,7 +35,7 @@ fn page() -> String {
          This page lists the operations that Quorate implements.\n\n\
          <!-- Generated from the code by: UPDATE_OPERATIONS=1 tests/run -E 'test(coverage)' -->\n\n\
          The column \"IAM resource\" shows the last part of the ARN against which a [policy](../how-to/iam.md) is checked.\n\
-         A name in braces stands for that member of the request.\n\n\
+         A name in braces is replaced by the value of the request field with that name.\n\n\
          ## ECS\n\n\
          The ECS API has {} operations, and {works} of them work. The other {} return an error that names the operation.\n\n\
          | Operation | Status | Note | IAM resource |\n| --- | --- | --- | --- |\n",
@@ -58,7 +58,7 @@ fn not_run() -> String {
     let names = |members: &[&str]| format!("`{}`", members.join("`, `"));
     format!(
         "\n## Task definitions that do not run\n\n\
-         Any definition can be registered. RunTask, StartTask and services refuse one that sets these members, with `UnsupportedFeatureException`:\n\n\
+         You can register a task definition that sets the following fields, but you cannot run it. RunTask, StartTask and services reject it with `UnsupportedFeatureException`.\n\n\
          - Task: {}, and an `operatingSystemFamily` other than LINUX.\n\
          - Container: {}, and `resourceRequirements` other than GPU.\n\
          - Mounted volume: {}.\n",

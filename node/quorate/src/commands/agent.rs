@@ -49,13 +49,11 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
-    /// Join token, used if the cluster does not know this agent yet. The token supplies the defaults of --nodes and --cluster,
-    /// and a different cluster is rejected. Prefer the settings file or a variable, because `ps` shows flags
+    /// Join token, used if the cluster does not know this agent yet. The token supplies the defaults of --nodes and --cluster. If you set --cluster, it must match the token. Prefer the settings file or a variable, because `ps` shows flags
     #[arg(long, value_name = "TOKEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<String>,
-    /// Directory for the agent's identity, its task assignments, and the containers of the process runtime. An agent that starts
-    /// with a copy of this directory is treated as a duplicate [default: /var/lib/quorate/agent]
+    /// Directory for the agent's identity, its task assignments, and the containers of the process runtime. Do not copy it to another machine: an agent that starts from a copy runs no tasks [default: /var/lib/quorate/agent]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<String>,
@@ -116,7 +114,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_cleanup_age: Option<String>,
-    /// Usage of Docker's disk, in percent, above which unused images are removed before --image-cleanup-age has passed [default: 85]
+    /// Usage threshold for Docker's disk, in percent. Above it, the agent removes unused images without waiting for --image-cleanup-age [default: 85]
     #[arg(long, value_name = "PERCENT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_cleanup_disk_percent: Option<String>,
@@ -141,7 +139,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "REGION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     s3_region: Option<String>,
-    /// Port of the task metadata endpoint. If this is not set, the agent keeps the port of its first start. An agent that is not
+    /// Port of the task metadata endpoint. If this is not set, the agent reuses the port that it chose at its first start. An agent that is not
     /// root, or is not the machine's first agent, chooses a free port from 51679 upwards [default: 6577]
     #[arg(long, value_name = "PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -155,7 +153,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_mtu: Option<String>,
-    /// File that lists the name servers to which DNS queries for names outside the cluster are forwarded [default: /etc/resolv.conf]
+    /// File that lists the upstream name servers. They answer DNS queries for names outside the cluster [default: /etc/resolv.conf]
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     resolv_conf: Option<String>,

@@ -24,7 +24,7 @@ pub(crate) enum AlertsCommand {
     Add {
         /// Webhook URL or e-mail address
         url: String,
-        /// Send a GET request to the URL every minute instead of alerts, so that an external monitor notices when the cluster is down
+        /// Send heartbeats instead of alerts. The URL receives a GET request every minute, so an external monitor can detect that the cluster is down
         #[arg(long)]
         heartbeat: bool,
     },
@@ -56,7 +56,7 @@ pub(crate) struct Settings {
     /// URL at which subscribers reach the API, used for links in messages [default: the leader's address]
     #[arg(long, value_name = "URL")]
     public_url: Option<String>,
-    /// Allow the webhook URLs of all users to point into this address range, even if it is local (repeatable). Replaces the current list
+    /// Allow non-administrators to use webhook URLs in this address range (repeatable). By default, they cannot use loopback or link-local addresses. Replaces the current list
     #[arg(long, value_name = "CIDR")]
     allow_address: Option<Vec<String>>,
 }

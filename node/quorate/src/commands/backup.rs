@@ -30,7 +30,7 @@ const READ_BYTES: usize = 1 << 20;
 /// The subcommands for backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Send the state, the images and the backups of all volumes to a bucket or a directory, encrypted and on a schedule
+    /// Schedule encrypted backups to a bucket or a directory. They contain the cluster's state, its images and all volume backups
     Offsite(OffSiteArgs),
     /// Save the cluster's current state to a file. Containers are not included. Access keys in the backup stay encrypted with the key file
     Save {

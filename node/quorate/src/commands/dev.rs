@@ -44,10 +44,10 @@ pub(crate) struct DevArgs {
     /// Directory for data and logs, which is kept on exit [default: a temporary directory that is removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// How long a service's task without a health check must run to count as healthy [default: 40s]
+    /// How long a service's task must run before it counts as healthy, if it has no health check [default: 40s]
     #[arg(long, value_name = "SPAN")]
     healthy_after: Option<quorate_server::config::Span>,
-    /// Whether tasks get addresses, security groups and DNS. As root with Docker, auto adds network links and firewall rules to
+    /// Whether tasks get addresses, security groups and DNS. If you run as root and use Docker, `auto` adds network links and firewall rules to
     /// this machine, and removes them on exit
     #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = ["auto", "required", "off"])]
     task_network: String,

@@ -14,7 +14,7 @@ pub(crate) struct EnvArgs {
     /// Syntax of the output. auto chooses by the SHELL variable
     #[arg(long, value_enum, default_value_t)]
     shell: Shell,
-    /// Print a provider block for Terraform and OpenTofu instead. Without --endpoint, it is for `quorate dev`
+    /// Print a provider block for Terraform and OpenTofu instead. The block points to `quorate dev` unless you give --endpoint
     #[arg(long, conflicts_with = "shell")]
     terraform: bool,
     /// Number of the `quorate dev` node to use as the endpoint

@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(250);
 /// The subcommands for the task network.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
-    /// Start probe containers on every instance, and report blocked hops, MTU problems and security groups that are not enforced. Exits with 1 on a problem
+    /// Test the task network with probe containers on every instance. Reports blocked traffic, MTU problems and unenforced security groups. Exits with 1 on a problem
     Check,
     /// List the running tasks with the addresses and ports at which they can be reached
     Endpoints {

@@ -24,8 +24,7 @@ const POLL_EVERY: Duration = Duration::from_millis(300);
 pub(crate) enum NodeCommand {
     /// List the nodes with their Raft role, log position, lag, disk use, health and version
     Ls,
-    /// Invite a new node, and print the command to run on its machine. The node becomes a voter once it has caught up, provided
-    /// that the number of voters stays odd
+    /// Invite a new node, and print the command to run on its machine. The node becomes a Raft voter once it has copied the log. If that would make the number of voters even, the node waits until another node joins
     Join,
     /// Invite a new node to replace an existing node. The old node is removed as soon as the new node has caught up
     Replace {

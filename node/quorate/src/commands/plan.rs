@@ -13,7 +13,7 @@ use crate::input_file;
 use crate::render::{row, short, show_text, table};
 use crate::response::Typed;
 
-pub(crate) const EXIT_CODES: &str = "Exit codes: 0 if all tasks fit, 1 if some would not fit or the plan does not converge. `quorate help` lists the other codes.";
+pub(crate) const EXIT_CODES: &str = "Exit codes: 0 if all tasks fit, 1 if some would not fit or the preview could not simulate the change to its end. `quorate help` lists the other codes.";
 
 /// The changes that can be previewed.
 #[derive(Debug, Subcommand)]

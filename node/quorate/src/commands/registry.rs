@@ -27,7 +27,7 @@ pub(crate) enum RegistryCommand {
         #[arg(long, value_name = "DIR", default_value = "/etc/docker/certs.d")]
         certs_dir: PathBuf,
     },
-    /// Show the registry's names, its size, and whether every blob has its copies
+    /// Show the registry's host names and size, and whether all its data is fully replicated
     Status,
     /// Set the registry's host name and aliases
     #[command(arg_required_else_help = true)]
@@ -35,14 +35,14 @@ pub(crate) enum RegistryCommand {
         /// Host that the ECR API reports to clients, such as a proxy in front of the nodes. An empty value removes the setting
         #[arg(long, value_name = "HOST[:PORT]")]
         host: Option<String>,
-        /// Treat images of this AWS account id or registry host as images of this registry (repeatable)
+        /// AWS account id or host of another registry. Image names that refer to it are resolved in the cluster's registry instead (repeatable)
         #[arg(long)]
         alias: Vec<String>,
         /// Remove an alias (repeatable)
         #[arg(long, value_name = "ALIAS")]
         remove_alias: Vec<String>,
     },
-    /// Delete the layers that no image uses now, without the usual grace period. A push in progress may fail
+    /// Delete unused image layers immediately, without the usual grace period. A push in progress may fail
     Gc,
 }
 

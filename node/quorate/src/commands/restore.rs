@@ -31,7 +31,7 @@ const NEW_AGENTS: &str = "To run the applications on new machines, join each wit
 pub(crate) struct RestoreArgs {
     /// A backup file, or the URL or directory of the off-site backup
     file: PathBuf,
-    /// Rehearse the restore beside the running cluster. The new cluster only reads destinations, runs no schedules and sends no alerts
+    /// Rehearse the restore while the original cluster keeps running. The new cluster writes nothing to backup destinations, runs no schedules and sends no alerts
     #[arg(long)]
     drill: bool,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct RestoreArgs {
     /// Key file of the cluster that was backed up [default: secret.key in the data directory]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Directory with the blobs that `backup save --blobs` or the setting backup-blobs copied. Without the blobs, you must push
+    /// Directory with the saved blobs (image layers and volume backups). `backup save --blobs` and the node setting `backup-blobs` write such a directory. Without the blobs, you must push
     /// images and back up volumes again
     #[arg(long, value_name = "DIR")]
     blobs: Option<PathBuf>,

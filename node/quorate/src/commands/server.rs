@@ -42,7 +42,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub(crate) config: Option<PathBuf>,
-    /// Create a one-node cluster that accepts plain HTTP and agents without a token. Rejected if the data directory is already in
+    /// Create a one-node cluster. Its API accepts plain HTTP, and agents can join without a token. Rejected if the data directory is already in
     /// use. Prefer `quorate init`
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -51,8 +51,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "TOKEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<String>,
-    /// Host name or IP address at which others reach this node, if it listens on all addresses. Without this setting, the node
-    /// follows changes of its machine's address [default: detected]
+    /// Host name or IP address at which others reach this node, if it listens on all addresses. Without this setting, the node detects its machine's address, and announces the new address after a change [default: detected]
     #[arg(long, value_name = "HOST")]
     #[serde(skip_serializing_if = "Option::is_none")]
     advertise: Option<String>,
@@ -61,7 +60,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     node_id: Option<String>,
-    /// Directory for this node's Raft log, snapshots and guard file. Use the fastest disk [default: /var/lib/quorate/server]
+    /// Directory for this node's Raft log, snapshots and identity. Use the fastest disk [default: /var/lib/quorate/server]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<String>,
@@ -77,7 +76,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "ADDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     health: Option<String>,
-    /// All nodes that create a cluster together, as a comma-separated list of ID=PEER-ADDR/API-ADDR. Each node needs the same
+    /// Initial members of a cluster that starts with several nodes, as a comma-separated list of ID=PEER-ADDR/API-ADDR. Each node needs the same
     /// list and key file before it starts. Such a cluster accepts plain HTTP until you run `quorate secure` [default: this node
     /// alone]
     #[arg(long, value_name = "LIST")]
@@ -96,8 +95,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "ID")]
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<String>,
-    /// Static access key that this node accepts, as ID:SECRET (repeatable). Prefer `quorate key`, or at least the settings file,
-    /// because `ps` shows flags. Without a static key, the cluster creates its first key and writes it to first-access-key in
+    /// Static access key that this node accepts, as ID:SECRET (repeatable). Prefer keys from `quorate key create`. If you need a static key, put it in the settings file, because `ps` shows flags. Without a static key, the cluster creates its first key and writes it to first-access-key in
     /// --data-dir
     #[arg(long, value_name = "PAIR")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -128,8 +126,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     logs_mib: Option<String>,
-    /// Directory for blobs (image layers and volume backups). Each node needs its own directory. Under systemd, allow another
-    /// directory with `ReadWritePaths=` [default: blobs in --data-dir]
+    /// Directory for blobs (image layers and volume backups). Each node needs its own directory. Under systemd, add a custom directory to the unit's `ReadWritePaths=` [default: blobs in --data-dir]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_dir: Option<String>,
@@ -153,17 +150,15 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     lost_after: Option<String>,
-    /// How long a service's task without a health check must run to count as healthy [default: 40s]
+    /// How long a service's task must run before it counts as healthy, if it has no health check [default: 40s]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     healthy_after: Option<String>,
-    /// IP range from which tasks get their addresses. It must not overlap a route of any instance. An instance adopts a change
-    /// when it registers without tasks [default: 10.216.0.0/14]
+    /// IP range from which tasks get their addresses. It must not overlap a route of any instance. A new value applies to an instance only when its agent reconnects while it has no tasks [default: 10.216.0.0/14]
     #[arg(long, value_name = "CIDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_network_range: Option<String>,
-    /// Prefix length of the subnet that each instance gets from --task-network-range, from 20 to 30. An instance adopts a change
-    /// when it registers without tasks [default: 24]
+    /// Prefix length of the subnet that each instance gets from --task-network-range, from 20 to 30. A new value applies to an instance only when its agent reconnects while it has no tasks [default: 24]
     #[arg(long, value_name = "BITS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_subnet_prefix: Option<String>,
@@ -227,7 +222,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<String>,
-    /// Memory for the history of point-in-time reads, in MiB of Raft log entries and their lists of changes [default: 32]
+    /// Memory for the history that point-in-time reads use, in MiB. The limit counts the retained Raft log entries and the changes that they made [default: 32]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     history_mib: Option<String>,

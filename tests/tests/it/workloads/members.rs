@@ -338,7 +338,7 @@ async fn what_is_not_applied_is_reported_once() {
     assert_eq!(
         ecs.service("web").await["events"]
             .to_string()
-            .matches("runs without: ephemeralStorage.")
+            .matches("has settings that are not applied: ephemeralStorage.")
             .count(),
         1
     );

@@ -187,7 +187,7 @@ pub(super) fn alarm_missing(
     alarm: &str,
 ) -> String {
     let cause = match service_view.state.table().get(&RowKey::new(ALARM, alarm)) {
-        Some(_) => "this version cannot read",
+        Some(_) => "this version of Quorate cannot read",
         None => "does not exist",
     };
     of(
@@ -202,7 +202,9 @@ pub(super) fn stopped_by_caller(service_view: &ServiceView<'_>, id: DeploymentId
 }
 
 pub(super) fn held(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
-    let text = format!("(deployment {id}) deployment failed: a lifecycle hook was not continued.");
+    let text = format!(
+        "(deployment {id}) deployment failed: a lifecycle hook timed out or was answered with a rollback."
+    );
     of(service_view, text)
 }
 
@@ -237,7 +239,7 @@ pub(super) fn unroutable(service_view: &ServiceView<'_>, id: DeploymentId) -> St
 pub(super) fn unchecked(service_view: &ServiceView<'_>) -> String {
     of(
         service_view,
-        "is waiting for its targets to become healthy, but no container instance serves load balancers. Check the agents and the attribute quorate.ingress.",
+        "is waiting for its targets to become healthy, but no container instance serves load balancers. Check that the agents are connected, and that the instance attribute quorate.ingress lets an instance serve load balancers.",
     )
 }
 
@@ -322,7 +324,7 @@ pub(super) fn waits_for_instance(service_view: &ServiceView<'_>, task: &Task) ->
     let name = service_view.state.sticky_volumes_of(task).join(", ");
     let text = format!(
         "is waiting for (container-instance {}), which holds the sticky volume {name} and may still run (task {}). \
-         If the machine is gone for good, see: quorate volume ls",
+         If the machine is permanently lost, run `quorate volume ls` to see the volume's copies.",
         task.instance, task.id
     );
     of(service_view, text)
@@ -367,7 +369,7 @@ fn not_applied(service_view: &ServiceView<'_>, plan: &mut Plan) {
         });
         let text = || {
             format!(
-                "(task definition {}) runs without: {}.",
+                "(task definition {}) has settings that are not applied: {}.",
                 definition.id,
                 members.join(", ")
             )
@@ -384,7 +386,7 @@ fn not_applied(service_view: &ServiceView<'_>, plan: &mut Plan) {
 
 /// The event for placement rules that were accepted when stored, but that this release cannot parse.
 pub(super) fn unreadable(service_view: &ServiceView<'_>, why: &RuleError) -> String {
-    let head = "was unable to place a task because its placement rules can not be read:";
+    let head = "was unable to place a task because this version of Quorate cannot parse its placement constraints or strategy:";
     of(service_view, format!("{head} {why}"))
 }
 

@@ -45,7 +45,7 @@ const COMMANDS: [(&str, &str); 9] = [
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugCommand {
-    /// Write an archive with checks, settings, logs and the cluster's state. Keys, tokens, secrets, environments and commands are left out
+    /// Write an archive with checks, settings, logs and the cluster's state. The archive omits keys, tokens, secrets, and the environment variables and commands of containers
     Bundle {
         /// Archive to write. The file must not exist yet [default: quorate-debug-TIME.tar.gz]
         file: Option<PathBuf>,

@@ -39,7 +39,7 @@ const TIMED_OUT: u8 = 3;
 
 const AFTER_HELP: &str = "\
 Exit codes:
-    0    the deployment completed
+  0    the deployment completed
   1    the deployment failed, and was rolled back or stopped
   2    invalid usage, or the cluster was unreachable or rejected the request
   3    --timeout has passed; the deployment continues

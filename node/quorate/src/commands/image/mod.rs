@@ -37,7 +37,7 @@ pub(crate) enum ImageCommand {
         /// List only the images of this repository
         repository: Option<String>,
     },
-    /// Remove a tag, or remove an image and all its tags by digest. Removing the last tag removes the image
+    /// Remove a tag or an image. A digest removes the image with all its tags. Removing an image's last tag also removes the image
     Rm {
         /// Tag or digest of the image to remove
         #[arg(value_name = "NAME:TAG|NAME@DIGEST")]

@@ -46,7 +46,7 @@ pub(crate) enum InstanceCommand {
     /// Remove instances permanently. Drains the instances that are still connected, then deregisters them and revokes their keys
     #[command(alias = "rm")]
     Remove(remove::RemoveArgs),
-    /// Patch instances zone by zone. Each instance is drained, runs a hook from its agent's settings, and is activated when it is back
+    /// Patch instances zone by zone. Quorate drains each instance, runs a hook (a command defined in the agent's settings), and activates the instance again
     Roll(super::roll::RollArgs),
 }
 

@@ -31,7 +31,7 @@ pub(crate) enum LbCommand {
         /// Domain under which new load balancers get their DNS names [default: elb.internal]
         #[arg(long, value_name = "NAME")]
         domain: Option<String>,
-        /// ACME directory from which to order certificates instead of the cluster's CA. Setting it accepts the directory's terms of service
+        /// Directory URL of an ACME server, which then issues certificates instead of the cluster's CA. By setting the URL, you accept the server's terms of service
         #[arg(long, value_name = "URL")]
         acme_directory: Option<String>,
         /// PEM file with the root certificates for verifying the ACME server [default: the nodes' system roots]

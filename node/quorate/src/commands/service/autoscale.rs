@@ -195,8 +195,9 @@ pub(super) fn report(shown: &Scaling) -> String {
             one.cause,
         ]
     });
+    let plural = if shown.desired_count == 1 { "" } else { "s" };
     format!(
-        "{} tasks, between {} and {}\n\n{}\n{}",
+        "{} task{plural}, between {} and {}\n\n{}\n{}",
         shown.desired_count,
         target.min_capacity,
         target.max_capacity,

@@ -39,13 +39,13 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         volume: Named,
         /// Settings to change. The keys are schedule, keep, keep-daily, destination, verify, consistency, pause-limit, before,
-        /// after and container. An empty value resets a key to the volume's label or to the default
+        /// after and container. An empty value resets a key. The volume's label in the task definition then applies, or the default if there is no label
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = setting)]
         settings: Vec<(String, String)>,
     },
-    /// Confirm that a change of the backup labels, or a much smaller volume, is intended
+    /// Let a volume's old backups expire again. Quorate suspends their expiry after a suspicious change, such as a volume that has shrunk sharply
     Acknowledge(Named),
-    /// Print the variables with which plain restic reads a volume's backups
+    /// Print the environment variables that the restic tool needs to read a volume's backups
     Password {
         #[command(flatten)]
         volume: Named,
@@ -61,7 +61,7 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         bucket: BucketArgs,
     },
-    /// Download the backups in the cluster's own store, as a restic repository
+    /// Download a volume's backups as a restic repository. Covers only the backups that are stored in the cluster itself
     Export {
         #[command(flatten)]
         volume: Named,

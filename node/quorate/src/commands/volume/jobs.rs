@@ -22,8 +22,7 @@ const POLL: Duration = Duration::from_millis(200);
 pub(crate) enum JobCommand {
     /// Back up a volume now, together with the other volumes that its tasks mount
     Backup(JobArgs),
-    /// Restore a volume and its task's other volumes from a backup, and restart the service. The restored data becomes a new
-    /// generation, and the old copies are kept
+    /// Restore a volume and its task's other volumes from a backup, and restart the service. The data is restored into a new copy of each volume, and the old copies are kept
     Restore {
         #[command(flatten)]
         from: FromBackup,
@@ -49,7 +48,7 @@ pub(crate) enum JobCommand {
         /// Id, unique id prefix or ARN of the target instance [default: an instance on which the service fits]
         #[arg(long, value_name = "INSTANCE")]
         to: Option<String>,
-        /// Move even if the service also writes to a directory of its machine, which stays behind
+        /// Move the volume even if the service also writes to a host directory. That directory is not moved
         #[arg(long)]
         leave_host_data: bool,
     },
@@ -61,7 +60,7 @@ pub(crate) enum JobCommand {
         #[arg(long)]
         all: bool,
     },
-    /// Delete a backup, for all volumes that it contains. Data that no other backup uses is removed too, although some can remain
+    /// Delete a backup. If the backup contains several volumes, all of them lose that backup. Some deleted data can remain in files that other backups still use
     Forget {
         #[command(flatten)]
         job: JobArgs,

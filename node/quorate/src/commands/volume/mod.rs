@@ -33,14 +33,14 @@ pub(crate) enum VolumeCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// Make another copy of a volume the current copy. The next task starts on that copy's instance, with that copy's data
+    /// Switch a volume to one of its other copies. The next task starts on that copy's instance, with that copy's data
     Use {
         #[command(flatten)]
         copy: CopyArgs,
         #[command(flatten)]
         force: Force,
     },
-    /// Delete a copy that is not the current one, with its data
+    /// Delete an old copy of a volume from a machine. The current copy, which tasks use, cannot be deleted
     Delete(CopyArgs),
     /// Restore a volume on another machine after its machine is lost. Data written since the backup is lost
     Recover(recover::RecoverArgs),
@@ -65,7 +65,7 @@ pub(crate) struct CopyArgs {
     /// Id, unique id prefix or ARN of the instance that has the copy
     #[arg(long)]
     instance: String,
-    /// Generation of the copy, if the instance has several copies
+    /// Generation number of the copy, as `quorate volume ls` shows it. Needed if the instance has several copies
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     /// Name or ARN of the cluster

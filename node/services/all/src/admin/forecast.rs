@@ -20,7 +20,7 @@ use quorate_services_ecs::ecs::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// The same limit as in UpdateContainerInstancesState.
+/// The maximum number of instances that one preview can drain. `UpdateContainerInstancesState` has the same limit.
 const DRAINED_MAX: usize = 10;
 
 #[derive(Default, Deserialize)]

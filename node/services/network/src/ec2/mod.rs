@@ -31,7 +31,7 @@ const SINCE: StateVersion = StateVersion::NETWORK;
 const NOT_ROUTED: &str =
     "Routing is not affected. Tasks reach other networks through their machine.";
 const NOT_FILTERED: &str = "Network ACLs do not filter traffic. Use security groups instead.";
-const NOMINAL: &str = "The address range only selects tasks in security group rules. Tasks get their addresses from their instance.";
+const NOMINAL: &str = "Tasks get their addresses from their instance, not from this range. The range is used only to match tasks in security group rules.";
 const NO_IPV6: &str = "Tasks get no IPv6 address.";
 
 #[rustfmt::skip]

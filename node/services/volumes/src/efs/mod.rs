@@ -14,7 +14,7 @@ use quorate_services_base::typed::operation;
 
 const NAME: &str = "elasticfilesystem";
 const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
-const MAPPED: &str = "No storage is created. Mount a share on the machines, and map the file system's id to the share's directory in the agents' setting `efs`.";
+const MAPPED: &str = "No storage is created. Mount a network share on the machines. Then use the agents' setting `efs` to map the file system's id to the mount point.";
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
