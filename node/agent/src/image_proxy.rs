@@ -75,7 +75,15 @@ impl ImageProxy {
         Box::pin(async move {
             let mut grant = node
                 .request(task, quorate_proto::agent::request::Kind::Image(image))
-                .await?;
+                .await
+                .map_err(|why| {
+                    // A node sends only a text when the seed's whole repository is gone.
+                    if why.ends_with("was deleted") {
+                        crate::runtime::SEED_GONE.to_owned()
+                    } else {
+                        why
+                    }
+                })?;
             let [repository, digest, token] = ["repository", "digest", "token"]
                 .map(|name| grant.remove(name).unwrap_or_default());
             let open = |digest| {
@@ -89,7 +97,10 @@ impl ImageProxy {
                     },
                 )
             };
-            let why = |status: Status| status.message().to_owned();
+            let why = |status: Status| match status.code() {
+                Code::NotFound => crate::runtime::SEED_GONE.to_owned(),
+                _ => status.message().to_owned(),
+            };
             let pieces: Vec<Bytes> = open(digest)
                 .await
                 .map_err(why)?

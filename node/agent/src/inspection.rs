@@ -17,6 +17,8 @@ use crate::runtime::{Runtime, RuntimeError, with_causes};
 
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 const LIST_EVERY: Duration = Duration::from_secs(30);
+/// Most programs write soon after their start. After a change, unwritten copies are listed again after this time, which then doubles.
+const RELIST_AFTER: Duration = Duration::from_secs(1);
 /// Measuring reads the metadata of every file, and each new size is an entry in the Raft log.
 const MEASURE_EVERY: Duration = Duration::from_secs(300);
 
@@ -172,10 +174,10 @@ impl Inspection {
     }
 
     async fn follow_volumes(&self, runtime: &impl Runtime) -> Infallible {
+        let mut wait = LIST_EVERY;
         loop {
-            let has_changed = timeout(LIST_EVERY, self.volumes_changed.notified())
-                .await
-                .is_ok();
+            let has_changed = timeout(wait, self.volumes_changed.notified()).await.is_ok();
+            wait = LIST_EVERY.min(wait * 2);
             if self.known.lock().is_duplicate {
                 if let Err(error) = supersede_all(runtime).await {
                     warn!(
@@ -192,6 +194,9 @@ impl Inspection {
             self.known.lock().order_error = order_error;
             match runtime.volume_copies(&orders.names).await {
                 Ok(copies) => {
+                    if has_changed && copies.iter().any(|it| it.seed.is_some()) {
+                        wait = RELIST_AFTER;
+                    }
                     let before = self.known.lock().copies.replace(copies.clone());
                     if has_changed || before != Some(copies) {
                         self.listing_changed.notify_one();

@@ -1794,6 +1794,9 @@ pub struct VolumeCopy {
     pub written_ms: ::core::option::Option<i64>,
     #[prost(message, optional, tag = "6")]
     pub mark: ::core::option::Option<CopyMark>,
+    /// the digest of the seed that it holds unwritten; empty if it is unseeded and empty
+    #[prost(string, optional, tag = "7")]
+    pub seed: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// What an agent stores beside a copy. A decision with a greater epoch wins.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -429,6 +429,16 @@ pub struct SessionRequest {
     /// the client has left. The session's own stream cannot say so while its input is stuck
     #[prost(bool, tag = "9")]
     pub is_cancelled: bool,
+    /// instead of `command`, so that a release that drops this field runs nothing
+    #[prost(message, optional, tag = "10")]
+    pub as_user: ::core::option::Option<UserCommand>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserCommand {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TerminalSize {

@@ -113,9 +113,12 @@ async fn serve(monitor: &Monitor, request: &SessionRequest, io: SessionIo) -> Re
         })
         .ok_or("the container is not running")?;
     let Ok(port @ 1..) = u16::try_from(request.port) else {
+        let as_user = request.as_user.as_ref();
+        let command = as_user.map_or(&request.command, |it| &it.command);
+        let user = as_user.map(|it| it.user.as_str());
         return monitor
             .access
-            .exec(&container, request.command.clone(), request.terminal, io)
+            .exec(&container, command.clone(), user, request.terminal, io)
             .await;
     };
     let stream = timeout(CONNECT_WAIT, monitor.access.connect(&container, port))

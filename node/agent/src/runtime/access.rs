@@ -92,12 +92,16 @@ impl Access {
         &self,
         container: &Container,
         command: Vec<String>,
+        user: Option<&str>,
         terminal: Option<TerminalSize>,
         io: SessionIo,
     ) -> Result<i32, String> {
         match self {
             Self::Docker(docker) => {
-                Box::pin(docker.exec(&container.runtime_id, command, terminal, io)).await
+                Box::pin(docker.exec(&container.runtime_id, command, user, terminal, io)).await
+            }
+            Self::Process(_) if user.is_some() => {
+                Err("the process runtime cannot run a command as another user".to_owned())
             }
             Self::Process(process) => {
                 Box::pin(process.exec(&container.runtime_id, &command, terminal, io)).await

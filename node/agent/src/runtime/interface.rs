@@ -180,7 +180,7 @@ pub trait Runtime: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Creates a volume of the task with this content, unless it exists.
+    /// Creates a volume of the task with this content, or replaces the content of a sticky volume that nothing has written to.
     fn seed(
         &self,
         _spec: &ContainerSpec,

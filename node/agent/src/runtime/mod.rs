@@ -426,6 +426,9 @@ impl fmt::Display for StartError {
     }
 }
 
+/// The error of an [`Archive`] that was deleted from the registry.
+pub(crate) const SEED_GONE: &str = "its initial content is no longer in the cluster. Run `quorate up` in the project's directory to send the files again";
+
 /// A compressed tar file. Nothing is fetched unless it is awaited.
 pub type Archive = futures::future::BoxFuture<
     'static,

@@ -63,7 +63,7 @@ pub(crate) async fn start(config: &Config, docker: VolumeAccess, nodes: Nodes) -
         turn: Semaphore::new(1),
         drafts: Mutex::default(),
     });
-    pause::resume_recorded(&worker).await;
+    pause::Pauser::of(&worker).resume_recorded().await;
     let by_job = Mutex::new(BTreeMap::<String, Running>::new());
     Arc::new(move |steps| {
         let mut by_job = by_job.lock();

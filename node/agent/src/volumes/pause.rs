@@ -1,8 +1,9 @@
-//! Pauses containers for a limited time during a backup. A helper process pauses them, and resumes them when the agent closes the
+//! Pauses containers for a limited time during a backup or a change of seed. A helper process pauses them, and resumes them when the agent closes the
 //! helper's stdin or dies. If both processes die, the next agent resumes the containers.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
@@ -22,52 +23,70 @@ const PAUSED: &str = "paused";
 /// Attempts to resume, one second apart, in case the engine is restarting.
 const RESUME_ATTEMPTS: u32 = 60;
 
-/// Runs `work` while the containers are paused. Returns the length of the pause.
-pub(super) async fn during(
-    worker: &Worker,
-    ids: &[String],
-    limit_s: u64,
-    work: impl Future<Output = io::Result<()>>,
-) -> io::Result<Duration> {
-    quorate_files::write_private(&worker.directory.join(PAUSED), ids.join(" ").as_bytes())?;
-    let began = Instant::now();
-    let mut child = Command::new("/proc/self/exe")
-        .args([VOLUME_PAUSE, &worker.docker_host, &limit_s.to_string()])
-        .args(ids)
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()?;
-    let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-    let paused = async {
-        match lines.next_line().await?.unwrap_or_default() {
-            line if line == PAUSED => work.await,
-            why => Err(io::Error::other(format!(
-                "the containers cannot be paused: {why}"
-            ))),
-        }
-    };
-    let result = timeout(Duration::from_secs(limit_s), paused).await.unwrap_or_else(|_| {
-        Err(io::Error::other(format!("the remaining changes could not be read within the pause limit of {limit_s} s. Raise pause-limit, or choose another consistency")))
-    });
-    // Waiting closes the helper's stdin.
-    let _ = child.wait().await;
-    let took = began.elapsed();
-    resume_recorded(worker).await;
-    result.map(|()| took)
+/// Pauses one set of containers at a time.
+pub(crate) struct Pauser {
+    pub(crate) docker: VolumeAccess,
+    pub(crate) docker_host: String,
+    /// The file that names the paused containers.
+    pub(crate) record: PathBuf,
 }
 
-pub(super) async fn resume_recorded(worker: &Worker) {
-    let path = worker.directory.join(PAUSED);
-    if let Ok(text) = std::fs::read_to_string(&path)
-        && let Err(error) = resume(
-            &worker.docker,
-            &Vec::from_iter(text.split_whitespace().map(str::to_owned)),
-        )
-        .await
-        .and_then(|()| quorate_files::remove_file(&path))
-    {
-        warn!(%error, containers = text, "containers may still be paused; run `docker unpause`");
+impl Pauser {
+    pub(super) fn of(worker: &Worker) -> Self {
+        Self {
+            docker: worker.docker.clone(),
+            docker_host: worker.docker_host.clone(),
+            record: worker.directory.join(PAUSED),
+        }
+    }
+
+    /// Runs `work` while the containers are paused. Returns the length of the pause, or the error `too_long`.
+    pub(crate) async fn during(
+        &self,
+        ids: &[String],
+        limit_s: u64,
+        too_long: String,
+        work: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<Duration> {
+        quorate_files::write_private(&self.record, ids.join(" ").as_bytes())?;
+        let began = Instant::now();
+        let mut child = Command::new("/proc/self/exe")
+            .args([VOLUME_PAUSE, &self.docker_host, &limit_s.to_string()])
+            .args(ids)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        let paused = async {
+            match lines.next_line().await?.unwrap_or_default() {
+                line if line == PAUSED => work.await,
+                why => Err(io::Error::other(format!(
+                    "the containers cannot be paused: {why}"
+                ))),
+            }
+        };
+        let result = timeout(Duration::from_secs(limit_s), paused)
+            .await
+            .unwrap_or_else(|_| Err(io::Error::other(too_long)));
+        // Waiting closes the helper's stdin.
+        let _ = child.wait().await;
+        let took = began.elapsed();
+        self.resume_recorded().await;
+        result.map(|()| took)
+    }
+
+    pub(crate) async fn resume_recorded(&self) {
+        if let Ok(text) = std::fs::read_to_string(&self.record)
+            && let Err(error) = resume(
+                &self.docker,
+                &Vec::from_iter(text.split_whitespace().map(str::to_owned)),
+            )
+            .await
+            .and_then(|()| quorate_files::remove_file(&self.record))
+        {
+            warn!(%error, containers = text, "containers may still be paused; run `docker unpause`");
+        }
     }
 }
 

@@ -312,7 +312,8 @@ impl Work {
             }
         };
         let result = match self.step.pause_limit_s.filter(|_| !running.is_empty()) {
-            Some(limit_s) => pause::during(&self.worker, &running, limit_s, at_rest)
+            Some(limit_s) => pause::Pauser::of(&self.worker)
+                .during(&running, limit_s, pause_too_long(limit_s), at_rest)
                 .await
                 .map(|took| report.pause_ms = Some(took.as_millis() as u64)),
             None if running.is_empty() => at_rest.await,
@@ -400,4 +401,10 @@ fn add(report: &mut VolumeStepReport, mut saved: Vec<SavedVolume>) {
         new.added_bytes += old.added_bytes;
     }
     report.saved = saved;
+}
+
+fn pause_too_long(limit_s: u64) -> String {
+    format!(
+        "the remaining changes could not be read within the pause limit of {limit_s} s. Raise pause-limit, or choose another consistency"
+    )
 }

@@ -55,3 +55,52 @@ fn a_token_needs_an_enabled_running_task_and_expires() {
             && Grant::open(&Keychain::new([8; 32]), token, now).is_none()
     );
 }
+
+#[test]
+fn a_command_as_a_user_needs_a_capable_agent_and_only_execute_command() {
+    let mut api = TestApi::today();
+    let task = api.ok(
+        "RunTask",
+        json!({"taskDefinition": "web", "enableExecuteCommand": true}),
+    )["tasks"][0]
+        .take();
+    api.observe(TestApi::id(&task), TaskStatus::Running, None);
+    let attribute = |name: &str| json!({"attributes": [{"name": name, "targetId": task["containerInstanceArn"]}]});
+    let exec = |api: &mut TestApi, user: &str| {
+        api.own(
+            "ExecuteCommandAsUser",
+            json!({"task": task["taskArn"], "command": "id", "interactive": true, "user": user}),
+        )
+    };
+    api.ok("PutAttributes", attribute("ecs.capability.execute-command"));
+    assert!(
+        exec(&mut api, "app")
+            .unwrap_err()
+            .message()
+            .contains("as another user")
+    );
+    api.ok("PutAttributes", attribute("quorate.capability.exec-user"));
+    for user in ["", ":1", "1:", "a:b:c", "a b", "-1", &"a".repeat(256)] {
+        assert!(
+            exec(&mut api, user)
+                .unwrap_err()
+                .message()
+                .starts_with("user must"),
+            "{user}"
+        );
+    }
+    let allow = |action: &str| json!([{"Effect": "Allow", "Action": action, "Resource": "*"}]);
+    api.sign_in_with("own", allow("quorate:*"));
+    assert!(
+        exec(&mut api, "app")
+            .unwrap_err()
+            .message()
+            .contains("ecs:ExecuteCommand")
+    );
+    api.sign_in_with("plain", allow("ecs:ExecuteCommand"));
+    let answer = exec(&mut api, "www-data:33").unwrap();
+    let token = answer["session"]["tokenValue"].as_str().unwrap();
+    let now = api.now();
+    let grant = Grant::open(&api.keychain, token, now).unwrap();
+    assert_eq!(grant.user.as_deref(), Some("www-data:33"));
+}

@@ -108,6 +108,10 @@ pub struct VolumeCopy {
     /// The mark on its machine, as last reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<CopyMark>,
+    /// The `sha256:` digest of the seed whose content the copy still has, unwritten. It is empty for a copy that was created without a seed and
+    /// is still empty, and `None` if the copy was written to or its agent cannot tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<String>,
 }
 
 /// Whether a copy is on its instance's disk.
@@ -148,6 +152,9 @@ pub struct FoundCopy {
     /// The mark that the agent has stored beside the copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<CopyMark>,
+    /// See [`VolumeCopy::seed`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<String>,
 }
 
 /// Why no task can start with a sticky volume now.
@@ -339,6 +346,7 @@ impl Instance {
                 superseded_in: 0,
                 is_discarded: false,
                 mark: None,
+                seed: None,
             });
             copies.len() - 1
         });
@@ -359,6 +367,7 @@ impl Instance {
             let copy = after.copy_mut(&found.name, found.generation);
             copy.runtime_name.clone_from(&found.runtime_name);
             copy.bytes = found.bytes;
+            copy.seed.clone_from(&found.seed);
             copy.take_mark(found.mark, self);
             copy.last_used_at = copy.last_used_at.max(found.written_at);
             if copy.status == CopyStatus::Gone {
@@ -369,6 +378,7 @@ impl Instance {
             let mut found = report.copies.iter();
             if !found.any(|found| copy.is(&found.name, found.generation)) {
                 copy.status = CopyStatus::Gone;
+                copy.seed = None;
             }
             copy.is_retired || copy.status != CopyStatus::Gone
         });

@@ -88,7 +88,13 @@ pub(super) fn volumes(
     if known.awaits_volume_report && !has_marks {
         return None;
     }
+    let has_seeds = state.version() >= StateVersion::PROJECTS;
     let copy = |copy: &wire::VolumeCopy| FoundCopy {
+        seed: copy
+            .seed
+            .as_ref()
+            .filter(|_| has_seeds)
+            .map(|it| cut(it, TEXT_MAX_CHARS)),
         mark: copy.mark.filter(|_| has_marks).map(|it| CopyMark {
             epoch: it.epoch,
             is_superseded: it.is_superseded,

@@ -373,7 +373,12 @@ impl ApiService {
             deadline,
         };
         let mut answer = self.handle(call, request_id).await;
-        if answer.status == 200 && matches!(decoded.operation, "ExecuteCommand" | "ForwardPort") {
+        if answer.status == 200
+            && matches!(
+                decoded.operation,
+                "ExecuteCommand" | "ExecuteCommandAsUser" | "ForwardPort"
+            )
+        {
             answer.body = data_channel::complete_url(&answer.body, parts, origin(parts).is_tls);
         }
         if answer.status == 200 && service.name() == "ecr" {

@@ -12,7 +12,7 @@ use quorate_api::ecs::execute::Grant;
 use quorate_core::ids::InstanceId;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::session_frame::Body;
-use quorate_proto::monitoring::{SessionFrame, SessionRequest, TerminalSize};
+use quorate_proto::monitoring::{SessionFrame, SessionRequest, TerminalSize, UserCommand};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tonic::{Status, Streaming};
@@ -194,13 +194,19 @@ impl Monitor {
             .find(|member| member.node == status.node)
             .ok_or("this node is not a member of the cluster")?
             .peer_address;
+        let mut command = grant.command.clone();
+        let as_user = grant.user.clone().map(|user| UserCommand {
+            user,
+            command: std::mem::take(&mut command),
+        });
         let request = SessionRequest {
             id: grant.session_id.clone(),
             node: node.clone(),
             instance_id: grant.instance_id.clone(),
             task_id: grant.task_id.clone(),
             container: grant.container.clone(),
-            command: grant.command.clone(),
+            command,
+            as_user,
             terminal,
             port: grant.port.into(),
             is_cancelled: false,

@@ -2,11 +2,13 @@
 
 mod application;
 mod engine;
+mod exec_user;
 mod images;
 mod members;
 mod metadata;
 mod registry;
 mod secrets;
+mod seeds;
 mod volumes;
 
 use std::process::Command;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_tests::ecs::{Ecs, TASK_LIMIT};
+use quorate_tests::ecs::{Ecs, IMAGE, TASK_LIMIT};
 use quorate_tests::harness::eventually;
 use quorate_tests::tools::{Operator, run};
 use serde_json::{Value, json};
@@ -263,4 +263,53 @@ async fn the_volume_of_one_task_cannot_be_named_as_a_shared_one() {
         refused.to_string().contains("belongs to another task"),
         "{refused}"
     );
+}
+
+/// A container that Quorate did not start, and that can write to a volume. It is removed with this value.
+struct Foreign(String);
+
+impl Foreign {
+    fn start(volume: &SharedVolume, suffix: &str, label: &str) -> Self {
+        let name = format!("{}-{suffix}", volume.0);
+        let script = "docker run -d --network none --name $0 --label $1 -v $2:/data $3 sleep 600";
+        let _ = run("sh", &["-c", script, &name, label, &volume.0, IMAGE]);
+        Self(name)
+    }
+}
+
+impl Drop for Foreign {
+    fn drop(&mut self) {
+        let _ = std::process::Command::new("docker")
+            .args(["rm", "--force", &self.0])
+            .output();
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_writer_blocks_a_task_unless_it_is_a_tool_that_ran_beside_one() {
+    let volume = SharedVolume::new();
+    let cluster = docker_cluster(|_| {}).await;
+    let ecs = cluster.any();
+    let db = container(
+        "db",
+        IDLE,
+        json!({"mountPoints": [mount(&volume.0, "/data")]}),
+    );
+    let definition = json!({"containerDefinitions": [db], "volumes": [volume.sticky()]});
+    let is_blocked_by = async |other: Foreign| {
+        let task = stopped(&ecs, definition.clone()).await;
+        assert!(
+            task.to_string()
+                .contains(&format!("the container {} ", other.0)),
+            "{task}"
+        );
+    };
+
+    is_blocked_by(Foreign::start(&volume, "earlier", "plain")).await;
+    let task = running(&ecs, definition.clone()).await;
+    let _backup = Foreign::start(&volume, "backup", "plain");
+    let compose = Foreign::start(&volume, "db-1", "com.docker.compose.project=shop");
+    ecs.stop(&[text(&task["taskArn"])]).await;
+    is_blocked_by(compose).await;
+    running(&ecs, definition.clone()).await;
 }

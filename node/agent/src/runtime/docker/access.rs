@@ -27,7 +27,7 @@ const STATS_AT_ONCE: usize = 64;
 const STATS_WAIT: Duration = Duration::from_secs(4);
 /// The engine records a command's exit code shortly after its output ends.
 pub(super) const EXIT_POLL: Duration = Duration::from_millis(50);
-/// As in ECS, commands run as root.
+/// As in ECS, commands run as root by default.
 const EXEC_USER: &str = "0";
 
 #[derive(Clone)]
@@ -225,13 +225,14 @@ impl DockerAccess {
         &self,
         runtime_id: &str,
         command: Vec<String>,
+        user: Option<&str>,
         terminal: Option<TerminalSize>,
         io: SessionIo,
     ) -> Result<i32, String> {
         let (failed, tty) = (|error| text(&error), terminal.is_some());
         let options = CreateExecOptions {
             cmd: Some(command),
-            user: Some(EXEC_USER.to_owned()),
+            user: Some(user.unwrap_or(EXEC_USER).to_owned()),
             tty: Some(tty),
             attach_stdin: Some(true),
             attach_stdout: Some(true),

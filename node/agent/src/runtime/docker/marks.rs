@@ -35,6 +35,11 @@ impl MarkFile {
         Self::beside(volume).unwrap_or_else(|| Self::in_data_dir(data_dir, &volume.name))
     }
 
+    /// The path of another file about the same copy.
+    pub(super) fn sibling(&self, name: &str) -> PathBuf {
+        self.0.with_file_name(name)
+    }
+
     /// Reads the mark. A damaged file counts as absent, which makes the copy count as written to.
     pub(super) fn read(&self) -> io::Result<Option<CopyMark>> {
         match fs::read(&self.0) {

@@ -22,7 +22,10 @@ mod network;
 mod pause;
 mod probe_container;
 mod reference;
+mod reseed;
 mod seed;
+mod seed_record;
+mod seed_tree;
 mod sticky;
 mod task_cgroup;
 mod task_files;
@@ -78,11 +81,12 @@ const PREPARE_WAIT: Duration = Duration::from_secs(180);
 /// The pause before resubscribing to events after the engine has disconnected.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
 /// The capabilities that every Docker engine supports.
-const CAPABILITIES: [&str; 10] = [
+const CAPABILITIES: [&str; 11] = [
     copy_mark::CAPABILITY,
     quorate_resources::extensions::CAPABILITY,
     "ecs.capability.pid-ipc-namespace-sharing",
     "quorate.capability.docker-options",
+    "quorate.capability.exec-user",
     "quorate.capability.log-drivers",
     "quorate.capability.probes",
     "quorate.capability.registry-credentials",
@@ -349,11 +353,11 @@ impl Runtime for Docker {
         Box::pin(self.require_sole_writer(spec)).await?;
         let (runtime_id, has_been_started) = self.create(spec, prepared).await?;
         if !has_been_started
-            && let Err(error) = self.engine.start_container(&runtime_id, None).await
+            && let Err(error) = Box::pin(self.start_on_volumes(spec, &runtime_id)).await
         {
             // The container never ran, so it has nothing worth keeping. If this removal fails, a later cleanup removes it.
             let _ = self.remove(&runtime_id).await;
-            return Err(StartError::CannotStart(text(&error)));
+            return Err(StartError::CannotStart(error.to_string()));
         }
         Ok(Started {
             runtime_id,
@@ -386,6 +390,7 @@ impl Runtime for Docker {
     }
 
     async fn watch(&self, wakeup: Arc<Notify>) -> Infallible {
+        Box::pin(self.seed_pauser().resume_recorded()).await;
         tokio::select! {
             never = self.watch_events(wakeup) => never,
             never = Box::pin(self.clean_images()) => never,
@@ -492,7 +497,7 @@ impl Runtime for Docker {
         volume: &super::options::Volume,
         archive: super::Archive,
     ) -> Result<(), String> {
-        Box::pin(self.fill_if_new(spec, volume, archive)).await
+        Box::pin(self.provide_seed(spec, volume, archive)).await
     }
 
     async fn pull(&self, spec: &ContainerSpec) -> Result<Pulled, StartError> {
@@ -517,10 +522,8 @@ impl Runtime for Docker {
         let _turn = self.starts.acquire().await;
         self.share(spec).await?;
         Box::pin(self.require_sole_writer(spec)).await?;
-        self.engine
-            .start_container(&runtime_id, None)
-            .await
-            .map_err(cannot)?;
+        let started = Box::pin(self.start_on_volumes(spec, &runtime_id)).await;
+        started.map_err(|error| StartError::CannotStart(error.to_string()))?;
         self.inspected.lock().await.remove(&runtime_id);
         Ok(Some(Started {
             runtime_id,

@@ -22,6 +22,8 @@ pub(super) const NAME_LABEL: &str = "org.quorate.volume";
 pub(super) const GENERATION_LABEL: &str = "org.quorate.generation";
 /// A volume with more files is not measured.
 const FILES_MAX: usize = 2_000_000;
+/// A seeded copy with more entries is checked for writes when it is measured, so that it does not delay each listing.
+const LISTED_ENTRIES_MAX: usize = 50_000;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
@@ -32,6 +34,11 @@ fn identity(volume: &EngineVolume) -> (&str, u64) {
         volume.labels.get(NAME_LABEL).unwrap_or(&volume.name),
         generation.and_then(|text| text.parse().ok()).unwrap_or(1),
     )
+}
+
+/// The generation of the sticky volume that the task was assigned.
+pub(super) fn generation_of(spec: &ContainerSpec, name: &str) -> u64 {
+    spec.task.volume_generations.get(name).copied().unwrap_or(1)
 }
 
 /// The possible Docker names of a copy: the plain name, or `NAME.genN` if that is taken. ECS allows no dot in a volume name.
@@ -66,7 +73,7 @@ impl Docker {
         name: &str,
         docker: DockerVolume,
     ) -> Result<String, String> {
-        let generation = spec.task.volume_generations.get(name).copied().unwrap_or(1);
+        let generation = generation_of(spec, name);
         let found = find_copy(&self.engine, name, generation).await;
         let free = match found.map_err(|error| text(&error))? {
             Ok(found) => return Ok(found.name),
@@ -96,7 +103,10 @@ impl Docker {
             (GENERATION_LABEL.to_owned(), generation.to_string()),
         ]);
         let created = self.engine.create_volume(request).await;
-        created.map(|_| free).map_err(|error| text(&error))
+        created.map_err(|error| text(&error))?;
+        self.with_seed_record(&free, |copy| copy.record_new(""))
+            .await?;
+        Ok(free)
     }
 
     pub(super) async fn list_copies(
@@ -106,19 +116,25 @@ impl Docker {
         let options = ListVolumesOptionsBuilder::default().build();
         let listed = self.engine.list_volumes(Some(options)).await;
         let volumes = listed.map_err(failed("list volumes"))?.volumes;
-        let is_sticky = |volume: &&EngineVolume| {
+        let is_sticky = |volume: &EngineVolume| {
             let has_label = volume
                 .labels
                 .get(STICKY_LABEL)
                 .is_some_and(|it| it == "true");
             (has_label || names.contains(&volume.name)) && !volume.labels.contains_key(labels::TASK)
         };
-        let copies = volumes.iter().flatten().filter(is_sticky).map(|volume| {
+        let mut copies = Vec::new();
+        for volume in &volumes.unwrap_or_default() {
+            if !is_sticky(volume) {
+                continue;
+            }
             let (name, generation) = identity(volume);
             let mark = MarkFile::of(volume, &self.config.data_dir)
                 .read()
                 .map_err(mark_failed(volume))?;
-            Ok(VolumeCopy {
+            let seed = self.unwritten_seed(volume, LISTED_ENTRIES_MAX).await;
+            copies.push(VolumeCopy {
+                seed,
                 name: name.to_owned(),
                 generation,
                 runtime_name: volume.name.clone(),
@@ -128,9 +144,8 @@ impl Docker {
                     is_written: it.is_written,
                 }),
                 ..VolumeCopy::default()
-            })
-        });
-        let mut copies = copies.collect::<Result<Vec<_>, RuntimeError>>()?;
+            });
+        }
         copies
             .retain(|copy| docker_names(&copy.name, copy.generation).contains(&copy.runtime_name));
         copies.sort_by(|one, other| one.runtime_name.cmp(&other.runtime_name));
@@ -160,6 +175,7 @@ impl Docker {
         if volume.driver != "local" || !volume.options.is_empty() || !self.is_local() {
             return None;
         }
+        self.unwritten_seed(&volume, usize::MAX).await;
         let walk = tokio::task::spawn_blocking(|| walk(volume.mountpoint.into()));
         walk.await.ok()?
     }
@@ -190,6 +206,7 @@ impl Docker {
             }
         }
         self.abandon_seed(&volume.name).await;
+        self.remove_unpacker(&volume.name).await;
         let removed = self
             .engine
             .remove_volume(&volume.name, None::<RemoveVolumeOptions>);

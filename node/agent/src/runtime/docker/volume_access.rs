@@ -22,6 +22,7 @@ const JOB_LABEL: &str = "org.quorate.volume-job";
 /// How much of the end of a failed command's output is logged.
 const OUTPUT_KEPT_BYTES: usize = 500;
 
+#[derive(Clone)]
 pub(crate) struct VolumeAccess(pub(super) Engine);
 
 #[derive(Clone)]

@@ -127,6 +127,9 @@ impl Docker {
                 ));
             }
             if let Some(part) = spec.options.extensions.sub_paths.get(&point.container_path) {
+                self.provide_single_file(volume, &source, part)
+                    .await
+                    .map_err(cannot)?;
                 mounts.push(bind(
                     &self.part_of(&source, part).await.map_err(cannot)?,
                     &point.container_path,

@@ -1,4 +1,4 @@
-//! ExecuteCommand, and Quorate's own ForwardPort. Both only issue a token; the session begins when a client shows it on the data channel.
+//! ExecuteCommand, and Quorate's own ExecuteCommandAsUser and ForwardPort. They only issue a token; the session begins when a client shows it on the data channel.
 
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
@@ -17,6 +17,9 @@ use super::{clusters, tasks};
 pub const DATA_CHANNEL_PATH: &str = "/v1/data-channel/";
 /// The attribute of an agent that can open sessions.
 const CAPABILITY: &str = "ecs.capability.execute-command";
+/// The attribute of an agent that can run a command as a given user.
+const USER_CAPABILITY: &str = "quorate.capability.exec-user";
+const USER_CHARS_MAX: usize = 255;
 const TOKEN_NAME: &str = "exec session";
 const TOKEN_MS: u64 = 60_000;
 const COMMAND_CHARS_MAX: usize = 16 << 10;
@@ -34,6 +37,9 @@ pub struct Grant {
     pub container: String,
     /// The command to run. Empty when forwarding a port.
     pub command: Vec<String>,
+    /// The user who runs the command, if not the default user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The port to forward. 0 when running a command.
     pub port: u16,
     /// To be shown to the user when the session starts; may be empty.
@@ -52,7 +58,7 @@ impl Grant {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 struct Request {
     cluster: Option<String>,
     task: String,
@@ -71,7 +77,37 @@ struct PortRequest {
 }
 
 pub fn execute_command(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let request: Request = input.read()?;
+    execute(cx, &input.read()?, None)
+}
+
+/// ExecuteCommand with the additional member `user`.
+pub fn execute_command_as_user(cx: &Context<'_>, mut input: Input) -> Result<Bytes, Exception> {
+    let user = input.take("user").unwrap_or_default();
+    let user = user.as_str().filter(|it| is_user(it)).ok_or_else(|| {
+        Exception::invalid_parameter(format!("user must be a name or a UID, optionally followed by :GROUP, with at most {USER_CHARS_MAX} characters."))
+    })?;
+    // An older node would ignore the user in the token.
+    version::admit(cx.state, StateVersion::PROJECTS).map_err(|why| {
+        Exception::new(
+            Kind::UnsupportedFeature,
+            format!("ExecuteCommandAsUser: {why}"),
+        )
+    })?;
+    execute(cx, &input.read()?, Some(user))
+}
+
+fn is_user(text: &str) -> bool {
+    let is_name = |part: &str| {
+        !part.is_empty()
+            && !part.starts_with('-')
+            && part
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"_-.@$".contains(&it))
+    };
+    text.len() <= USER_CHARS_MAX && text.splitn(2, ':').all(is_name)
+}
+
+fn execute(cx: &Context<'_>, request: &Request, user: Option<&str>) -> Result<Bytes, Exception> {
     let (task, container) = target(
         cx,
         request.cluster.as_deref(),
@@ -95,7 +131,7 @@ pub fn execute_command(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
     Ok(json_body(&json!({
         "clusterArn": cx.arn_scope.cluster(&task.cluster), "taskArn": cx.arn_scope.task(&task.cluster, task.id),
         "containerArn": cx.arn_scope.container(&task.cluster, task.id, container.id), "containerName": container.name,
-        "interactive": true, "session": session(cx, task, container, command, 0)?,
+        "interactive": true, "session": session(cx, task, container, command, user, 0)?,
     })))
 }
 
@@ -115,7 +151,7 @@ pub fn forward_port(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> 
         request.port,
     )?;
     Ok(json_body(
-        &json!({"session": session(cx, task, container, Vec::new(), request.port)?}),
+        &json!({"session": session(cx, task, container, Vec::new(), None, request.port)?}),
     ))
 }
 
@@ -167,6 +203,7 @@ fn session(
     task: &Task,
     container: &Container,
     command: Vec<String>,
+    user: Option<&str>,
     port: u16,
 ) -> Result<Value, Exception> {
     version::admit(cx.state, StateVersion::MONITORING)
@@ -192,12 +229,22 @@ fn session(
             format!("The execute command failed: {why}."),
         ));
     }
+    if user.is_some() && instance.is_none_or(|one| one.attribute(USER_CAPABILITY).is_none()) {
+        return Err(Exception::new(
+            Kind::UnsupportedFeature,
+            format!(
+                "The agent of container instance {} cannot run a command as another user, because it is too old or uses the process runtime. Omit the user, or run the task on a current agent with Docker.",
+                task.instance
+            ),
+        ));
+    }
     let grant = Grant {
         session_id: derived_id("ecs-execute-command", cx.request),
         instance_id: task.instance.to_string(),
         task_id: task.id.to_string(),
         container: container.name.clone(),
         command,
+        user: user.map(str::to_owned),
         port,
         notice: notice(cx, task),
         expires_at: cx.now.plus_ms(TOKEN_MS),
