@@ -71,6 +71,7 @@ class MailServer(socketserver.StreamRequestHandler):
                 mail = email.message_from_bytes(data, policy=email.policy.default)
                 for link in re.findall(r"http\S+ConfirmSubscription\S+", mail.get_content()):
                     fetch(link).read()
+                assert mail["Auto-Submitted"] == "auto-generated"
                 note(mail["To"], mail["Subject"], mail.get_content())
             self.wfile.write(b"221 bye\r\n" if line == b"QUIT\r\n" else b"250 ok\r\n")
 

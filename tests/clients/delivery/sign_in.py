@@ -51,6 +51,7 @@ def tokens():
         "not a token",
     ]
     wrong = [{"aud": "other"}, {"aud": None}, {"exp": None}, {"sub": None}, {"nbf": int(time.time()) + 600}, {"iss": issuer.url + "/other"}]
+    wrong += [{"iat": None}, {"events": {"http://schemas.openid.net/event/backchannel-logout": {}}}]
     for token in forged + [issuer.token(**claims) for claims in wrong]:
         refused("InvalidIdentityToken", assume, token=token)
     refused("ExpiredTokenException", assume, token=issuer.token(exp=int(time.time()) - 600))
@@ -60,6 +61,8 @@ def tokens():
     by_email = issuer.role(iam, "by-email", "email", "a@example.com", [])
     assume(issuer.token(email="a@example.com", email_verified=True), by_email)
     refused("AccessDenied", assume, token=issuer.token(email="a@example.com"), role=by_email)
+    refused("AccessDenied", assume, token=issuer.token(EMAIL="a@example.com"), role=by_email)
+    assume(issuer.token(access={"web": {"roles": ["ops"]}}), issuer.role(iam, "nested", "access.web.roles", "ops", []))
     denial = {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {"StringLike": {f"{issuer.name}:sub": "*/web:*"}}}
     iam.put_role_policy(RoleName="deploy", PolicyName="revoke", PolicyDocument=json.dumps({"Statement": denial}))
     refused("AccessDenied", assume(good).list_roles)
@@ -104,6 +107,13 @@ def people():
     for wrong in [{"realm": {"roles": ["sales"]}}, {"realm": {"roles": ["cn=x"]}}, {"nonce": "other"}, {"aud": "sts.amazonaws.com"}]:
         issuer.person = {**person, **wrong}
         assert browser.get(start).status_code == 401, wrong
+    for more, text in [
+        ({"aud": ["console", "other"]}, "also for the audience other"),
+        ({"realm": None, "_claim_names": {"realm": {"roles": "src1"}}}, "too many groups"),
+        ({"email": None, "tid": "1", "preferred_username": "ada@example.com"}, "ada@example.com,7"),
+    ]:
+        issuer.person = {**person, **more}
+        assert text in browser.get(start).text, more
     issuer.person = person
     page = browser.get(start)
     assert page.url.endswith("/console/images") and "dev@example.com" in page.text and "quorate image push" in page.text, page.text

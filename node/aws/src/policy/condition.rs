@@ -88,16 +88,21 @@ impl Condition {
         &self.key
     }
 
-    /// For a string condition that is not negated, the patterns that a value must match one of.
-    pub(super) fn required_patterns(&self) -> Option<&[Pattern]> {
-        match &self.test {
-            Test::Equals(patterns) | Test::EqualsIgnoreCase(patterns) | Test::Like(patterns)
-                if !self.is_negated =>
-            {
-                Some(patterns)
+    /// The result for a key whose values, which may be empty strings, match no exact value and no pattern that `is_specific`.
+    /// Returns `None` if the result depends on the values.
+    pub(super) fn holds_for_unrelated(&self, is_specific: fn(&str) -> bool) -> Option<bool> {
+        let never_matches = match &self.test {
+            Test::Null(expected) => return Some(expected.contains(&false)),
+            Test::Equals(patterns) | Test::EqualsIgnoreCase(patterns) | Test::Like(patterns) => {
+                patterns
+                    .iter()
+                    .map(Pattern::outline)
+                    .all(|text| !text.is_empty() && (!text.contains('*') || is_specific(&text)))
             }
-            _ => None,
-        }
+            Test::Compare(_, _, accepts) => !accepts(Ordering::Less) && !accepts(Ordering::Greater),
+            Test::Arn(_) | Test::Bool(_) | Test::Address(_) => false,
+        };
+        never_matches.then_some(self.is_negated)
     }
 
     pub(super) fn holds(&self, keys: &Keys) -> bool {

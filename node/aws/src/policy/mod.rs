@@ -5,6 +5,7 @@
 mod condition;
 mod parse;
 mod pattern;
+mod stranger;
 #[cfg(test)]
 mod tests;
 
@@ -13,9 +14,12 @@ use std::fmt;
 use self::condition::Condition;
 pub use self::parse::{DOCUMENT_BYTES_MAX, PolicyError, PolicyKind};
 use self::pattern::Pattern;
+pub use self::stranger::IdentifyingKey;
 
 /// In [`Request::principals`], a `Federated` principal is this prefix followed by its provider's ARN.
 pub const FEDERATED: &str = "federated ";
+/// The only provider that a trust policy can name without an ARN.
+pub const GOOGLE: &str = "accounts.google.com";
 
 /// A parsed policy document.
 #[derive(Debug)]
@@ -165,7 +169,7 @@ impl Policy {
         self.statements.iter().any(|one| !one.allows)
     }
 
-    /// The ARN of each `Federated` principal, with its statement.
+    /// Each `Federated` principal, which is an ARN or [`GOOGLE`], with its statement.
     pub fn federated(&self) -> impl Iterator<Item = (&str, &Statement)> {
         self.statements.iter().flat_map(|one| {
             one.principals
@@ -194,22 +198,6 @@ impl Statement {
     #[must_use]
     pub fn allows(&self) -> bool {
         self.allows
-    }
-
-    /// Whether a condition limits `key` to exact values, or to patterns whose fixed start `is_specific`.
-    pub fn restricts(&self, key: &str, is_specific: impl Fn(&str) -> bool) -> bool {
-        let on_key = self
-            .conditions
-            .iter()
-            .filter(|it| it.key().eq_ignore_ascii_case(key));
-        on_key
-            .filter_map(Condition::required_patterns)
-            .any(|patterns| {
-                patterns
-                    .iter()
-                    .map(Pattern::fixed_start)
-                    .all(|(start, is_exact)| is_exact || is_specific(&start))
-            })
     }
 
     fn applies(&self, action: &str, request: &Request<'_>) -> bool {

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::condition::Condition;
 use super::pattern::Pattern;
-use super::{FEDERATED, Policy, Selector, Statement};
+use super::{FEDERATED, GOOGLE, Policy, Selector, Statement};
 use crate::model;
 
 /// The longest document, white space included. IAM's own limits, which count without it, are lower.
@@ -98,7 +98,10 @@ fn statement(
         _ if members.contains_key("NotPrincipal") => {
             return Err("NotPrincipal is not supported".to_owned());
         }
-        _ => principals(members.remove("Principal").ok_or("Principal is missing")?)?,
+        _ => principals(
+            members.remove("Principal").ok_or("Principal is missing")?,
+            kind,
+        )?,
     };
     let conditions = members
         .remove("Condition")
@@ -156,7 +159,7 @@ fn resource(text: &str, has_variables: bool) -> Option<Pattern> {
     Pattern::parse(text, has_variables).filter(|_| is_valid)
 }
 
-fn principals(value: Value) -> Result<Vec<String>, String> {
+fn principals(value: Value, policy_kind: PolicyKind) -> Result<Vec<String>, String> {
     if value == "*" {
         return Ok(vec!["*".to_owned()]);
     }
@@ -172,7 +175,8 @@ fn principals(value: Value) -> Result<Vec<String>, String> {
                 "Federated"
                     if name.starts_with("arn:")
                         && name.contains(":oidc-provider/")
-                        && !name.contains('*') =>
+                        && !name.contains('*')
+                        || name == GOOGLE && policy_kind == PolicyKind::Trust =>
                 {
                     all.push(format!("{FEDERATED}{name}"));
                     continue;

@@ -44,20 +44,17 @@ impl Pattern {
         Some(pattern)
     }
 
-    /// The text before its first wildcard or variable, and whether that is all of it.
-    pub(super) fn fixed_start(&self) -> (String, bool) {
-        let end = self
-            .variables
-            .first()
-            .map_or(self.symbols.len(), |it| it.at);
-        let bytes: Vec<u8> = self.symbols[..end]
-            .iter()
-            .map_while(|it| u8::try_from(*it).ok())
-            .collect();
-        (
-            String::from_utf8_lossy(&bytes).into_owned(),
-            bytes.len() == self.symbols.len() && self.variables.is_empty(),
-        )
+    /// The text with `*` in place of each wildcard and variable.
+    pub(super) fn outline(&self) -> String {
+        let mut bytes = Vec::from_iter(
+            self.symbols
+                .iter()
+                .map(|it| u8::try_from(*it).unwrap_or(b'*')),
+        );
+        for variable in self.variables.iter().rev() {
+            bytes.insert(variable.at, b'*');
+        }
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     fn push_wildcards(&mut self, text: &str) {

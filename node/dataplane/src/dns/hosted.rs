@@ -160,6 +160,11 @@ impl Directory<'_> {
     }
 }
 
+/// Whether A records answer the query. One record set is a sufficient answer to ANY (RFC 8482, section 4.1).
+pub(super) fn wants_address(query: &Query) -> bool {
+    matches!(query.query_type, RecordType::A | RecordType::ANY)
+}
+
 /// Builds A records for a random sample of proxy addresses.
 pub(super) fn address_records(query: &Query, mut addresses: Vec<Ipv4Addr>) -> Vec<Record> {
     // Remove duplicates, because several agents can share a machine.
@@ -169,7 +174,7 @@ pub(super) fn address_records(query: &Query, mut addresses: Vec<Ipv4Addr>) -> Ve
     let chosen = addresses
         .into_iter()
         .take(PROXY_ANSWERS)
-        .filter(|_| query.query_type == RecordType::A);
+        .filter(|_| wants_address(query));
     chosen
         .map(|address| Record::from_rdata(query.name.clone(), PROXY_TTL_S, address.into()))
         .collect()
@@ -195,7 +200,7 @@ fn wire_value(value: RecordValue) -> Option<RData> {
         RecordValue::Soa(server, mailbox, [serial, refresh, retry, expire, minimum]) => {
             RData::SOA(SOA::new(
                 wire_name(&server)?,
-                wire_name(&mailbox)?,
+                Name::from_labels(mailbox.iter().map(String::as_bytes)).ok()?,
                 serial,
                 refresh.cast_signed(),
                 retry.cast_signed(),

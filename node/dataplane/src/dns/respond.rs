@@ -1,19 +1,21 @@
 //! Builds the response to one DNS message. Does no I/O, and is deterministic except for the order of records.
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, SOA, SRV};
+use hickory_proto::rr::rdata::{A, NS, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use quorate_proto::agent as wire;
-use quorate_resources::route53::{CHAIN_MAX, balancer_name};
+use quorate_resources::route53::{CHAIN_MAX, NAME_SERVERS, balancer_name};
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 
-use super::hosted::{Directory, address_records};
+use super::hosted::{Directory, address_records, wants_address};
 use super::names::{Member, Names};
 
 /// The size that avoids fragmentation on any usual path (DNS Flag Day 2020).
 const UDP_PAYLOAD_BYTES: u16 = 1232;
 /// How long a resolver may remember that a name has no record. A service can appear at any moment.
 const NEGATIVE_TTL_S: u32 = 1;
+/// The TTL of the NS record of the balancers' domain.
+const NS_TTL_S: u32 = 300;
 /// `tasks.NAME` resolves to the members' addresses instead of the service's stable address, as in Docker Swarm.
 const MEMBERS_LABEL: &str = "tasks";
 
@@ -93,10 +95,9 @@ pub(super) fn answer_outsider(
         let labels = labels(query);
         let split = (0..labels.len()).find(|split| is_zone(&labels[*split..].join(".")));
         let found = split.map(|split| {
-            (
-                code(answer_from(directory, query, response).is_some() || split == 0),
-                labels.len() - split,
-            )
+            let exists = answer_from(directory, query, response).is_some()
+                || answer_name_server(directory, &labels[..split], query, response);
+            (code(exists || split == 0), labels.len() - split)
         });
         or_hosted(found, (directory, false), query, response)
     };
@@ -105,6 +106,35 @@ pub(super) fn answer_outsider(
         Decision::Forward(forward) => forward.finish(None),
         Decision::Drop => None,
     }
+}
+
+/// Adds the NS record of the balancers' domain, or its server's addresses, unless a public zone has records for the name.
+/// `prefix` has the labels before the domain. Returns whether it answered.
+fn answer_name_server(
+    directory: &Directory<'_>,
+    prefix: &[String],
+    query: &Query,
+    response: &mut Message,
+) -> bool {
+    let server = NAME_SERVERS[0];
+    let records = match (prefix, query.query_type) {
+        _ if has_records(directory, &labels(query).join("."), false) => return false,
+        ([], RecordType::NS | RecordType::ANY) => {
+            let record =
+                |name| Record::from_rdata(query.name.clone(), NS_TTL_S, RData::NS(NS(name)));
+            Vec::from_iter(query.name.prepend_label(server).map(record))
+        }
+        ([label], _) if label == server => address_records(query, directory.name_servers.to_vec()),
+        _ => return false,
+    };
+    response.answers.extend(records);
+    true
+}
+
+/// Whether a hosted zone has records for exactly this name.
+fn has_records(directory: &Directory<'_>, name: &str, is_inside: bool) -> bool {
+    let zone = directory.zones.zone_of(name, is_inside);
+    zone.is_some_and(|zone| !directory.zones.sets_at(&zone.id, name).is_empty())
 }
 
 pub(super) fn decide(
@@ -128,13 +158,8 @@ fn or_hosted(
     response: &mut Message,
 ) -> Option<ResponseCode> {
     let name = labels(query).join(".");
-    let has_own_records = || {
-        directory
-            .zones
-            .zone_of(&name, is_inside)
-            .is_some_and(|zone| !directory.zones.sets_at(&zone.id, &name).is_empty())
-    };
-    if (found.is_none() || !is_answered(query, response) && has_own_records())
+    if (found.is_none()
+        || !is_answered(query, response) && has_records(directory, &name, is_inside))
         && let Some(code) = directory.answer(&name, is_inside, query, response)
     {
         return Some(code);
@@ -173,20 +198,22 @@ fn respond(
     let Ok(request) = Message::from_vec(packet) else {
         return Decision::Drop;
     };
-    let ([query], MessageType::Query) = (&request.queries[..], request.metadata.message_type)
-    else {
+    if request.metadata.message_type != MessageType::Query {
         return Decision::Drop;
-    };
+    }
     let mut response = Message::response(request.metadata.id, request.metadata.op_code);
     response.metadata = Metadata::response_from_request(&request.metadata);
     response.metadata.recursion_available = is_recursive;
-    response.add_query(query.clone());
     if request.edns.is_some() {
         response
             .edns
             .get_or_insert_with(Edns::new)
             .set_max_payload(UDP_PAYLOAD_BYTES);
     }
+    let [query] = &request.queries[..] else {
+        return reject_question_count(&request, response);
+    };
+    response.add_query(query.clone());
     let mut last = query.clone();
     response.metadata.authoritative = true;
     let code = match (request.metadata.op_code, query.query_class) {
@@ -226,6 +253,16 @@ fn respond(
             limit: limit.into(),
         }))
     })
+}
+
+/// Responds to a request that does not have exactly one question (RFC 8906, section 3.1.4, and RFC 9619).
+fn reject_question_count(request: &Message, mut response: Message) -> Decision {
+    response.metadata.response_code = match request.metadata.op_code {
+        _ if request.version() > 0 => ResponseCode::BADVERS,
+        OpCode::Query => ResponseCode::FormErr,
+        _ => ResponseCode::NotImp,
+    };
+    response.to_vec().map_or(Decision::Drop, Decision::Respond)
 }
 
 /// Encodes within `limit` bytes. Drops additional records first, and then truncates, so that the client retries over TCP.
@@ -328,7 +365,7 @@ fn fill(
         let ttl = service.a_ttl_s.or(service.srv_ttl_s).unwrap_or(0);
         response
             .answers
-            .extend((query.query_type == RecordType::A).then(|| address(member, ttl)));
+            .extend(wants_address(query).then(|| address(member, ttl)));
         return true;
     }
     let lists_all_members = prefix.is_empty()
@@ -343,7 +380,7 @@ fn fill(
         with_ttl(|one| one.a_ttl_s),
         with_ttl(|one| one.srv_ttl_s),
     ) {
-        (RecordType::A, Some((service, ttl)), _)
+        (RecordType::A | RecordType::ANY, Some((service, ttl)), _)
             if prefix.is_empty() && service.stable_address != 0 =>
         {
             response.answers.push(Record::from_rdata(
@@ -352,7 +389,7 @@ fn fill(
                 RData::A(A(service.stable_address.into())),
             ));
         }
-        (RecordType::A, Some((service, ttl)), _) if lists_all_members => {
+        (RecordType::A | RecordType::ANY, Some((service, ttl)), _) if lists_all_members => {
             // Tasks that publish ports on one machine share its address.
             let distinct: std::collections::BTreeMap<_, _> = names
                 .listed(service)
@@ -364,7 +401,7 @@ fn fill(
                     .map(|one| address(one, ttl)),
             );
         }
-        (RecordType::SRV, _, Some((service, ttl))) => {
+        (RecordType::SRV | RecordType::ANY, _, Some((service, ttl))) => {
             add_srv_records(names, query, prefix, service, ttl, response);
         }
         _ => {}

@@ -131,6 +131,7 @@ fn healthy_members_or_else_all_are_answered_and_other_names_are_forwarded() {
     for (name, kind, expected) in [
         ("WEB.prod.internal.", RecordType::A, "1 10.0.0.1"),
         ("web.prod.internal.", RecordType::AAAA, ""),
+        ("web.prod.internal.", RecordType::ANY, "1 10.0.0.1"),
         (
             "web.prod.internal.",
             RecordType::SRV,
@@ -221,6 +222,52 @@ fn responses_and_cut_queries_are_dropped() {
         ),
         Decision::Drop
     ));
+}
+
+fn ask_from_outside(packet: &[u8]) -> Message {
+    let zones = Zones::default();
+    let directory = Directory {
+        name_servers: &[[192, 0, 2, 1].into()],
+        ..directory(&zones)
+    };
+    let bytes = answer_outsider(&directory, &|name| name == "elb", packet, Transport::Udp);
+    Message::from_vec(&bytes.unwrap()).unwrap()
+}
+
+#[test]
+fn a_request_without_a_question_gets_an_error() {
+    for (opcode, code) in [(0, ResponseCode::FormErr), (15, ResponseCode::NotImp)] {
+        let mut header = [0; 12];
+        header[2] = opcode << 3;
+        assert_eq!(ask_from_outside(&header).metadata.response_code, code);
+    }
+}
+
+#[test]
+fn the_domain_of_balancers_has_a_name_server() {
+    for (name, kind, expected) in [
+        ("elb.", RecordType::NS, "ns-1.elb."),
+        ("ns-1.elb.", RecordType::A, "192.0.2.1"),
+        ("ns-1.elb.", RecordType::ANY, "192.0.2.1"),
+    ] {
+        let response = ask_from_outside(&packet(name, kind));
+        assert_eq!(response.answers[0].data.to_string(), expected);
+    }
+}
+
+#[test]
+fn a_mailbox_can_have_an_escaped_dot() {
+    for mailbox in [r"Ada\.l.test.", r"ada\056l.test"] {
+        let value = route53::RecordValue::parse(
+            route53::RecordType::Soa,
+            &format!("ns {mailbox} 1 1 1 1 1"),
+        );
+        let labels = vec!["ada.l".into(), "test".into()];
+        assert_eq!(
+            value,
+            Ok(route53::RecordValue::Soa("ns".into(), labels, [1; 5]))
+        );
+    }
 }
 
 #[test]

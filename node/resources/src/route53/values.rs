@@ -15,7 +15,8 @@ pub enum RecordValue {
     Mx(u16, String),
     Ns(String),
     Ptr(String),
-    Soa(String, String, [u32; 5]),
+    /// The mailbox is a list of labels, because its first label can contain dots.
+    Soa(String, Vec<String>, [u32; 5]),
     Srv([u16; 3], String),
     Txt(Vec<Vec<u8>>),
 }
@@ -47,7 +48,7 @@ impl RecordValue {
                     Self::Srv(numbers(first)?, host(name)?)
                 }
                 (RecordType::Soa, &[server, mailbox, ref rest @ ..]) => {
-                    Self::Soa(host(server)?, host(mailbox)?, numbers(rest)?)
+                    Self::Soa(host(server)?, mailbox_labels(mailbox)?, numbers(rest)?)
                 }
                 (RecordType::Txt, [_, ..]) => Self::Txt(strings(text)?),
                 (RecordType::Caa, &[flags, tag, _, ..]) => {
@@ -103,6 +104,24 @@ pub fn parse_name(text: &str) -> Result<String, &'static str> {
         );
     }
     Ok(name)
+}
+
+/// The labels of an SOA record's mailbox, in which an escaped dot does not end a label (RFC 1035, section 8).
+fn mailbox_labels(text: &str) -> Result<Vec<String>, &'static str> {
+    if text == "." {
+        return Ok(Vec::new());
+    }
+    let text = text.replace("\\056", "\\.").replace("\\052", "*");
+    // The two forms have the same length. The masked form shows where each label ends.
+    let masked = parse_name(&text.replace("\\.", "-"))?;
+    let plain = text.replace("\\.", ".").to_ascii_lowercase();
+    let mut rest = plain.chars();
+    let labels = masked.split('.').map(|label| {
+        let label: String = rest.by_ref().take(label.len()).collect();
+        rest.next();
+        label
+    });
+    Ok(labels.collect())
 }
 
 /// Quoted strings, with or without spaces between them.

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lettre::message::header::ContentType;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp;
 use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
@@ -13,6 +13,8 @@ use quorate_controllers::deliveries::Outcome;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const TOO_LARGE: u16 = 552;
+/// The enhanced status codes for a recipient that does not exist (RFC 3463 and RFC 7505).
+const NO_RECIPIENT: [&str; 5] = ["5.1.1", "5.1.2", "5.1.3", "5.1.6", "5.1.10"];
 
 type Transport = AsyncSmtpTransport<Tokio1Executor>;
 
@@ -28,6 +30,9 @@ pub(super) async fn send(mail: Mail) -> Outcome {
                 .map(u16::from)
             {
                 Some(TOO_LARGE) => Outcome::Refused(why),
+                Some(500..) if why.split(' ').any(|word| NO_RECIPIENT.contains(&word)) => {
+                    Outcome::Refused(why)
+                }
                 // A retry can succeed once the operator has corrected a setting.
                 Some(500..) => Outcome::Failed(why),
                 _ => Outcome::Unavailable(why),
@@ -43,6 +48,7 @@ pub(super) async fn send(mail: Mail) -> Outcome {
 async fn submit(
     Mail {
         server,
+        sender_name,
         id,
         to,
         subject,
@@ -51,11 +57,21 @@ async fn submit(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let from: lettre::Address = server.from.parse()?;
     let domain = from.domain().to_owned();
+    // The library parses the header again, and would reject the message for a name that it cannot read back.
+    let mut sender = Mailbox::new(Some(sender_name), from);
+    if sender.to_string().parse::<Mailbox>().is_err() {
+        sender.name = None;
+    }
     let message = Message::builder()
         .message_id(Some(format!("<{id}@{domain}>")))
-        .from(Mailbox::new(Some("Quorate".to_owned()), from))
+        .from(sender)
         .to(Mailbox::new(None, to.parse()?))
         .subject(subject)
+        // Automatic responders do not answer such a message (RFC 3834, section 5).
+        .raw_header(HeaderValue::new(
+            HeaderName::new_from_ascii_str("Auto-Submitted"),
+            "auto-generated".to_owned(),
+        ))
         .singlepart(
             SinglePart::builder()
                 .header(ContentType::TEXT_PLAIN)

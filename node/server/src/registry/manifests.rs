@@ -184,7 +184,7 @@ impl Exchange<'_> {
                 .manifest(&image)
                 .await
                 .map_err(|why| Exception::server(why.to_string()))?;
-            let annotations = Manifest::parse(&bytes, Some(&image.media_type))?.annotations;
+            let annotations = Manifest::parse_stored(&bytes, Some(&image.media_type))?.annotations;
             let descriptor = json!({"mediaType": image.media_type, "digest": image.digest, "size": bytes.len(), "artifactType": image.artifact_type, "annotations": annotations});
             descriptors.push(quorate_resources::without_nulls(&descriptor));
         }

@@ -1,13 +1,13 @@
 //! What Quorate adds to an OpenID Connect provider: keys given by hand, and sign-in for people.
 
 use quorate_aws::exception::Exception;
-use quorate_aws::policy::Policy;
 use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::provider::{Provider, SignIn};
 use quorate_services_base::identity::rows::{Entity, EntityKind, last_name};
 use quorate_services_base::records::{Changes, Encrypted, Record};
 use quorate_services_base::request::check_size;
+use quorate_services_identity::sts::guard;
 use quorate_services_identity::sts::token::KeySet;
 use quorate_services_identity::sts::web_identity::ACTION;
 use serde::Deserialize;
@@ -95,34 +95,22 @@ pub(super) fn configure(
     })
 }
 
-/// The mapping only chooses a role. Its trust policy must keep out the provider's other users, who can call STS themselves.
+/// Checks that a role trusts the provider, and keeps out the provider's other users.
 fn check_trust(role: &Record<Entity>, provider: &str, claim: &str) -> Result<(), Exception> {
-    let (trust, name, suffix) = (
-        role.trust(),
-        &role.data.name,
-        format!(":oidc-provider/{provider}"),
-    );
-    let is_restricted = trust
-        .iter()
-        .flat_map(Policy::federated)
-        .filter(|(arn, statement)| {
-            arn.ends_with(&suffix) && statement.allows() && statement.has_action(ACTION)
+    let name = &role.data.name;
+    let trust = role.trust().filter(|trust| {
+        trust.federated().any(|(principal, statement)| {
+            guard::issuer_of(principal) == provider
+                && statement.allows()
+                && statement.has_action(ACTION)
         })
-        .map(|(_, statement)| {
-            [claim, "sub", "email"].iter().any(|key| {
-                statement.restricts(&format!("{provider}:{key}"), |start| !start.is_empty())
-            })
-        })
-        .min();
-    match is_restricted {
-        Some(true) => Ok(()),
-        Some(false) => Err(Exception::invalid_parameter(format!(
-            "Other users of {provider} could assume the role {name}. Add a condition on {provider}:{claim:.255} to its trust policy."
-        ))),
-        None => Err(Exception::invalid_parameter(format!(
+    });
+    let trust = trust.ok_or_else(|| {
+        Exception::invalid_parameter(format!(
             "The trust policy of the role {name} does not allow {ACTION} for {provider}."
-        ))),
-    }
+        ))
+    })?;
+    guard::check_mapped_role(&trust, name, provider, claim).map_err(Exception::invalid_parameter)
 }
 
 /// Handles DescribeIdentityProviders.

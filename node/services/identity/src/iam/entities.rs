@@ -72,7 +72,8 @@ pub(super) fn update_role(
 
 fn change_role(cx: &Context<'_>, role: &mut Entity, request: &Request) -> Result<(), Exception> {
     if let Some(document) = &request.policy_document {
-        super::documents::check_federation(cx.state, &parse_policy(document, PolicyKind::Trust)?)?;
+        let trust = parse_policy(document, PolicyKind::Trust)?;
+        super::documents::check_federation(cx.state, &role.name, &trust)?;
         check_quota("ACLSizePerRole", policy_size(document), TRUST_POLICY_MAX)?;
         role.trust_policy = Some(document.clone());
     }

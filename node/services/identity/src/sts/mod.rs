@@ -1,6 +1,7 @@
 //! AWS STS: the identity of the caller, and temporary credentials.
 
 mod assume_role;
+pub mod guard;
 mod identity;
 mod session;
 pub mod token;

@@ -3,7 +3,7 @@
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, Validation};
 use quorate_aws::exception::Exception;
-use quorate_aws::policy::Keys;
+use quorate_aws::policy::{GOOGLE, Keys};
 use quorate_core::{Millis, State};
 use quorate_services_base::identity::provider::Provider;
 use quorate_services_base::records::Record;
@@ -21,6 +21,10 @@ const SUBJECT_BYTES_MAX: usize = 1024;
 const CLOCK_SKEW_S: f64 = 30.0;
 /// 2048 bits in base64.
 const MODULUS_CHARS_MIN: usize = 342;
+/// Limits the path of a nested claim, because each of its condition keys repeats the path.
+const PATH_BYTES_MAX: usize = 1024;
+/// The event that marks a logout token (OpenID Connect Back-Channel Logout, section 2.4).
+const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
 fn invalid(why: impl Into<String>) -> Exception {
     error("InvalidIdentityTokenException", why)
@@ -109,6 +113,11 @@ impl UnverifiedToken {
                 "The ID Token provided is not a valid JWT. It must be signed with RSA or ECDSA.",
             )
         })?;
+        if is_event(&decoded.header, &decoded.claims) {
+            return Err(invalid(
+                "The token reports a logout or another event. Send an ID token.",
+            ));
+        }
         let issuer = decoded
             .claims
             .get("iss")
@@ -116,6 +125,7 @@ impl UnverifiedToken {
             .unwrap_or_default();
         let provider = issuer
             .strip_prefix("https://")
+            .or((issuer == GOOGLE).then_some(issuer))
             .and_then(|id| Record::get(state, id));
         let provider = provider.ok_or_else(|| {
             invalid(format!(
@@ -169,29 +179,7 @@ impl UnverifiedToken {
         let all = self.signed_claims(keys).ok_or_else(|| {
             invalid("Couldn't verify the token's signature with any key of its provider.")
         })?;
-        let (now_s, time) = (now.as_epoch_seconds(), |name: &str| {
-            all.get(name).map(Value::as_f64)
-        });
-        let expires_s = time("exp")
-            .flatten()
-            .ok_or_else(|| invalid("Missing a required claim: exp"))?;
-        if now_s >= expires_s + CLOCK_SKEW_S {
-            return Err(error(
-                "ExpiredTokenException",
-                format!(
-                    "Token expired: current date/time {now_s:.0} must be before the expiration date/time {expires_s:.0}"
-                ),
-            ));
-        }
-        if ["nbf", "iat"]
-            .into_iter()
-            .filter_map(time)
-            .any(|at| at.is_none_or(|at| at > now_s + CLOCK_SKEW_S))
-        {
-            return Err(invalid(
-                "The token is not valid yet. Check the clocks of the provider and of the nodes.",
-            ));
-        }
+        check_times(&all, now)?;
         let subject = all
             .get("sub")
             .and_then(Value::as_str)
@@ -212,7 +200,9 @@ impl UnverifiedToken {
             .iter()
             .all(|name| claims.get(name) != ["true"])
         {
-            claims.all.remove("email");
+            claims
+                .all
+                .retain(|name, _| !name.eq_ignore_ascii_case("email"));
         }
         // As in IAM, the authorized party stands for the audience.
         let audiences = claims.get(if claims.all.contains_key("azp") {
@@ -241,6 +231,64 @@ impl UnverifiedToken {
     }
 }
 
+/// Validates the claims `exp`, `nbf` and `iat`.
+fn check_times(all: &Map<String, Value>, now: Millis) -> Result<(), Exception> {
+    let now_s = now.as_epoch_seconds();
+    let time = |name: &str| all.get(name).map(Value::as_f64);
+    let expires_s = time("exp")
+        .flatten()
+        .ok_or_else(|| invalid("Missing a required claim: exp"))?;
+    if now_s >= expires_s + CLOCK_SKEW_S {
+        return Err(error(
+            "ExpiredTokenException",
+            format!(
+                "Token expired: current date/time {now_s:.0} must be before the expiration date/time {expires_s:.0}"
+            ),
+        ));
+    }
+    if !all.contains_key("iat") {
+        return Err(invalid("Missing a required claim: iat"));
+    }
+    if ["nbf", "iat"]
+        .into_iter()
+        .filter_map(time)
+        .any(|at| at.is_none_or(|at| at > now_s + CLOCK_SKEW_S))
+    {
+        return Err(invalid(
+            "The token is not valid yet. Check the clocks of the provider and of the nodes.",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a token is a security event token (RFC 8417), which a provider signs with the same keys as its ID tokens.
+fn is_event(header: &Header, claims: &Map<String, Value>) -> bool {
+    let media_type = header
+        .typ
+        .as_deref()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    matches!(
+        media_type.trim_start_matches("application/"),
+        "logout+jwt" | "secevent+jwt"
+    ) || claims
+        .get("events")
+        .is_some_and(|it| it.get(LOGOUT_EVENT).is_some())
+}
+
+/// The strings, numbers and booleans of a value or a list.
+fn texts(value: &Value) -> Vec<String> {
+    let items = value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice);
+    let text = |item: &Value| match item {
+        Value::String(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Some(item.to_string()),
+        _ => None,
+    };
+    items.iter().filter_map(text).collect()
+}
+
 impl Claims {
     /// The strings, numbers and booleans of a claim. A name such as `realm_access.roles` can lead into an object.
     #[must_use]
@@ -250,40 +298,48 @@ impl Claims {
             let first = self.all.get(path.next()?)?;
             path.try_fold(first, |value, member| value.get(member))
         };
-        let items = self.all.get(name).or_else(nested).map_or(&[][..], |it| {
-            it.as_array()
-                .map_or(std::slice::from_ref(it), Vec::as_slice)
-        });
-        let text = |item: &Value| match item {
-            Value::String(text) => Some(text.clone()),
-            Value::Bool(_) | Value::Number(_) => Some(item.to_string()),
-            _ => None,
-        };
-        items.iter().filter_map(text).collect()
+        self.all
+            .get(name)
+            .or_else(nested)
+            .map(texts)
+            .unwrap_or_default()
     }
 
-    /// The condition keys `PROVIDER:CLAIM`. There is one for each claim except `iss`, as in IAM, and one for the nested claim
-    /// that sign-in uses.
-    pub(super) fn condition_keys(&self) -> Keys {
-        let (mut keys, id) = (Keys::default(), self.provider.id());
-        let nested = self
-            .provider
-            .data
-            .sign_in
-            .as_ref()
-            .map(|it| &it.claim)
-            .filter(|it| !self.all.contains_key(*it));
-        for name in self.all.keys().chain(nested) {
+    /// Whether the provider left a claim's values out of the token, as Microsoft Entra does for a user with over 200 groups.
+    pub(super) fn is_withheld(&self, name: &str) -> bool {
+        let is_elsewhere = !self.get(&format!("_claim_names.{name}")).is_empty()
+            || name == "groups" && self.get("hasgroups") == ["true"];
+        is_elsewhere && self.get(name).is_empty()
+    }
+
+    /// Adds the condition keys for the members of an object. `prefix` is empty, or the object's path followed by a dot.
+    fn add_keys(&self, prefix: &str, members: &Map<String, Value>, keys: &mut Keys) {
+        for (name, value) in members {
+            let path = format!("{prefix}{name}");
             // Keys ignore case, so `SUB` must not add a value to `sub`.
             let lower = name.to_ascii_lowercase();
-            if !["aud", "oaud", "iss"].contains(&&*lower)
-                && (lower == *name || !self.all.contains_key(&lower))
-            {
-                self.get(name)
-                    .into_iter()
-                    .for_each(|value| keys.add(format!("{id}:{name}"), value));
+            let is_hidden = if prefix.is_empty() {
+                ["aud", "oaud", "iss"].contains(&&*lower)
+            } else {
+                path.len() > PATH_BYTES_MAX || self.all.contains_key(&path)
+            };
+            if is_hidden || lower != *name && members.contains_key(&lower) {
+                continue;
+            }
+            if let Value::Object(inner) = value {
+                self.add_keys(&format!("{path}."), inner, keys);
+            }
+            for text in texts(value) {
+                keys.add(format!("{}:{path}", self.provider.id()), text);
             }
         }
+    }
+
+    /// The condition keys `PROVIDER:CLAIM`, for each claim except `iss`. A nested claim is named by its path.
+    pub(super) fn condition_keys(&self) -> Keys {
+        let id = self.provider.id();
+        let mut keys = Keys::default();
+        self.add_keys("", &self.all, &mut keys);
         keys.add(format!("{id}:aud"), &self.audience);
         self.get("aud")
             .into_iter()

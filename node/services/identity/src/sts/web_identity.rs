@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
-use quorate_aws::policy::{Decision, FEDERATED, Request, evaluate};
+use quorate_aws::policy::{Decision, FEDERATED, GOOGLE, Policy, Request, evaluate};
 use quorate_aws::sigv4::{PROVIDER_PREFIX, SessionScope};
 use quorate_services_base::access::{KeyStamp, Need, add_environment};
 use quorate_services_base::context::Context;
@@ -13,6 +13,7 @@ use quorate_services_base::identity::rows::{Entity, EntityKind, last_name};
 use super::assume_role::{
     SECONDS_DEFAULT, check_duration, check_session_name, role_name, session_policies, shown,
 };
+use super::guard;
 use super::session::Session;
 use super::token::Claims;
 use super::types::{AssumeRoleWithWebIdentityRequest, AssumeRoleWithWebIdentityResponse};
@@ -70,6 +71,19 @@ pub fn sign_in(cx: &Context<'_>, claims: &Claims, wanted: &str) -> Result<Sessio
         });
     let settings = settings
         .ok_or_else(|| denied("The token was not issued for this cluster's sign-in.".to_owned()))?;
+    // OpenID Connect Core, section 3.1.3.7.
+    let trusted = &claims.provider.data.client_ids;
+    if let Some(other) = claims.get("aud").iter().find(|it| !trusted.contains(it)) {
+        return Err(denied(format!(
+            "The token is also for the audience {other:.255}, which is not among the provider's client ids. An administrator can add it: aws iam add-client-id-to-open-id-connect-provider"
+        )));
+    }
+    if claims.is_withheld(&settings.claim) {
+        return Err(denied(format!(
+            "The provider left your claim {} out of the token, usually because you are in too many groups. Have the provider send only the groups that are assigned to this application.",
+            settings.claim
+        )));
+    }
     if settings.claim == "email" && claims.get("email").is_empty() {
         return Err(denied(
             "The provider has not verified the email address.".to_owned(),
@@ -88,14 +102,7 @@ pub fn sign_in(cx: &Context<'_>, claims: &Claims, wanted: &str) -> Result<Sessio
             values.join(", ")
         ))
     })?;
-    let name = ["email", "sub"]
-        .iter()
-        .find_map(|claim| claims.get(claim).pop())
-        .unwrap_or_default();
-    let name = format!("{name:-<2.64}").replace(
-        |it: char| !it.is_ascii_alphanumeric() && !"+=,.@_".contains(it),
-        "-",
-    );
+    let name = session_name(claims);
     let role = trusting_role(cx, claims, role, &name)?;
     Ok(session(
         cx,
@@ -105,6 +112,52 @@ pub fn sign_in(cx: &Context<'_>, claims: &Claims, wanted: &str) -> Result<Sessio
         role.max_session_s.unwrap_or(SECONDS_DEFAULT),
         SessionScope::default(),
     ))
+}
+
+/// The name of a person's session, which the audit log shows.
+fn session_name(claims: &Claims) -> String {
+    // Microsoft Entra, whose tokens have `tid`, rarely verifies addresses. A user name can change, so the subject follows it.
+    let in_entra = || {
+        claims.get("tid").pop()?;
+        let user = claims.get("preferred_username").pop()?;
+        Some(format!("{user:.47},{}", claims.subject))
+    };
+    let name = claims.get("email").pop().or_else(in_entra);
+    format!("{:-<2.64}", name.as_ref().unwrap_or(&claims.subject)).replace(
+        |it: char| !it.is_ascii_alphanumeric() && !"+=,.@_".contains(it),
+        "-",
+    )
+}
+
+/// Whether the user would get a role of the sign-in only through a trust policy that admits strangers. Such a policy can come
+/// from an earlier release, or from a change at the same moment as the mapping.
+fn evades_mapping(claims: &Claims, role: &str, trust: &Policy) -> bool {
+    claims
+        .provider
+        .data
+        .sign_in
+        .as_ref()
+        .is_some_and(|sign_in| {
+            let mapped = guard::mapped_values(sign_in, role);
+            !mapped.is_empty()
+                && !claims
+                    .get(&sign_in.claim)
+                    .iter()
+                    .any(|it| mapped.contains(&it))
+                && guard::check_mapped_role(trust, role, claims.provider.id(), &sign_in.claim)
+                    .is_err()
+        })
+}
+
+/// Whether a Deny depends on a claim whose values the provider left out of the token.
+fn evades_denial(claims: &Claims, trust: &Policy) -> bool {
+    let prefix = format!("{}:", claims.provider.id());
+    trust.keys_of_denials().any(|(statement, key)| {
+        statement.has_action(ACTION)
+            && key
+                .strip_prefix(&prefix)
+                .is_some_and(|claim| claims.is_withheld(claim))
+    })
 }
 
 /// Finds the role, and checks that it trusts the token. The error does not reveal whether the role exists.
@@ -135,6 +188,7 @@ fn trusting_role(
                 claims.provider.id()
             )
         })
+        .chain((claims.provider.id() == GOOGLE).then(|| format!("{FEDERATED}{GOOGLE}")))
         .collect();
     let role = EntityKind::Role.get(cx.state, name).filter(|role| {
         keys.extend(&Need::new("iam:", "").tagged(Some(&role.tags)).keys);
@@ -144,6 +198,9 @@ fn trusting_role(
             .chain(arns.iter().map(String::as_str))
             .collect();
         role.trust().is_some_and(|trust| {
+            if evades_mapping(claims, &role.data.name, &trust) || evades_denial(claims, &trust) {
+                return false;
+            }
             [&names[1..], &names[..]].into_iter().all(|principals| {
                 matches!(
                     evaluate(

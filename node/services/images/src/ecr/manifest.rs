@@ -11,6 +11,8 @@ pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
 /// Limits a manifest's descriptors, because each becomes a reference in a single log entry.
 const DESCRIPTORS_MAX: usize = 1000;
 const MEDIA_TYPE_BYTES_MAX: usize = 255;
+/// Limits the nesting of objects and lists, because clients parse a manifest recursively.
+const DEPTH_MAX: usize = 64;
 
 /// The media type of an OCI image manifest.
 pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -60,12 +62,41 @@ pub struct Manifest {
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
+fn invalid(why: impl std::fmt::Display) -> Exception {
+    Exception::invalid_parameter(format!("The manifest is invalid: {why:.512}."))
+}
+
+/// Whether JSON text exceeds [`DEPTH_MAX`]. The parser's own limit does not apply to the members that it skips.
+fn is_too_deep(json: &[u8]) -> bool {
+    let mut depth = 0_usize;
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    json.iter().any(|byte| {
+        match (byte, is_in_string) {
+            _ if is_escaped => is_escaped = false,
+            (b'\\', true) => is_escaped = true,
+            (b'"', _) => is_in_string = !is_in_string,
+            (b'[' | b'{', false) => depth += 1,
+            (b']' | b'}', false) => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > DEPTH_MAX
+    })
+}
+
 impl Manifest {
     /// Parses and validates a manifest. `stated_type` is the media type that the client sent with it.
     pub fn parse(bytes: &[u8], stated_type: Option<&str>) -> Result<Self, Exception> {
-        let invalid = |why: String| {
-            Exception::invalid_parameter(format!("The manifest is invalid: {why:.512}."))
-        };
+        if is_too_deep(bytes) {
+            return Err(invalid(format!(
+                "it is nested more than {DEPTH_MAX} levels deep"
+            )));
+        }
+        Self::parse_stored(bytes, stated_type)
+    }
+
+    /// Parses a manifest that the registry has already accepted, however deeply it is nested.
+    pub fn parse_stored(bytes: &[u8], stated_type: Option<&str>) -> Result<Self, Exception> {
         let mut manifest: Self =
             serde_json::from_slice(bytes).map_err(|error| invalid(error.to_string()))?;
         if manifest.media_type.is_empty() {

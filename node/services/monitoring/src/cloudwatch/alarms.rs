@@ -104,6 +104,9 @@ pub(super) fn put(
         let status = old.data.status.clone();
         old.replaced(Alarm { status, ..data })
     } else {
+        if name.contains(|it: char| it.is_ascii_control()) {
+            return Err(validation("AlarmName cannot contain control characters."));
+        }
         let limit = quorate_services_base::quotas::limit(cx.state, ALARM);
         if cx.state.table().count(ALARM) >= limit {
             return Err(error(

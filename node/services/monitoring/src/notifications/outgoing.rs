@@ -39,6 +39,7 @@ pub struct Outgoing {
     endpoint: String,
     guard: Option<Guard>,
     mail_server: Option<MailServer>,
+    sender_name: Option<String>,
     public_url: String,
     /// The path of the certificate, and the key.
     signing: (String, Vec<u8>),
@@ -56,6 +57,8 @@ pub enum Rendered {
 pub struct Mail {
     /// The mail server and the sender's address.
     pub server: MailServer,
+    /// The sender's name, on one line.
+    pub sender_name: String,
     /// The message id. It is the same for each attempt, so that a mailbox can drop duplicates.
     pub id: String,
     /// The recipient's address.
@@ -95,6 +98,7 @@ impl Outgoing {
             endpoint: recipient.endpoint(cx)?,
             guard: recipient.data.is_guarded.then(|| Guard::of(cx.state)),
             mail_server: is_mail.then(|| settings.mail_server(cx)).transpose()?,
+            sender_name: crate::sns::topics::display_name(cx, &message.data.topic_arn),
             public_url: settings.public_url(cx),
             signing,
             recipient,
@@ -137,6 +141,7 @@ impl Outgoing {
             .replace(char::is_control, " ");
         Ok(Rendered::Mail(Mail {
             server,
+            sender_name: self.sender_name.unwrap_or_else(|| "Quorate".to_owned()),
             id: self.message.key.id,
             to: self.endpoint,
             subject,

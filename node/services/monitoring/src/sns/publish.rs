@@ -23,6 +23,7 @@ const CLOUDWATCH: &str = "cloudwatch.amazonaws.com";
 /// SNS's limits. The first is for the text and the attributes together.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 pub(crate) const SUBJECT_CHARS_MAX: usize = 100;
+const ATTRIBUTE_NAME_BYTES_MAX: usize = 256;
 /// The maximum size of a stored message, including JSON escapes.
 const STORED_BYTES_MAX: usize = 640 << 10;
 
@@ -109,7 +110,33 @@ fn check_room(cx: &Context<'_>) -> Result<(), Exception> {
     Ok(())
 }
 
+fn check_attribute_name(name: &str) -> Result<(), Exception> {
+    let lower = name.to_ascii_lowercase();
+    // SNS defines attributes of its own for text messages and mobile push.
+    let is_reserved = ["aws.", "amazon."].iter().any(|it| lower.starts_with(it))
+        && !["AWS.SNS.", "AWS.MM."]
+            .iter()
+            .any(|it| name.starts_with(it));
+    let is_word = |part: &str| {
+        !part.is_empty()
+            && part
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    };
+    if is_reserved || name.len() > ATTRIBUTE_NAME_BYTES_MAX || !name.split('.').all(is_word) {
+        return Err(error(
+            "InvalidParameterValueException",
+            format!(
+                "The message attribute name '{:.256}' is invalid. A name has up to {ATTRIBUTE_NAME_BYTES_MAX} letters, digits, hyphens and underscores, with single periods between them. It cannot start with 'AWS.' or 'Amazon.'.",
+                name.escape_debug().collect::<String>()
+            ),
+        ));
+    }
+    Ok(())
+}
+
 fn attribute(name: &str, given: MessageAttributeValue) -> Result<Attribute, Exception> {
+    check_attribute_name(name)?;
     let is_binary = given.data_type.split('.').next() == Some("Binary");
     let (value, other) = if is_binary {
         (given.binary_value, given.string_value)

@@ -51,6 +51,12 @@ pub(super) fn find(cx: &Context<'_>, arn: &str) -> Result<Record<Topic>, Excepti
         .ok_or_else(|| error("NotFoundException", "Topic does not exist"))
 }
 
+/// The sender's name in a topic's e-mails: its `DisplayName`, on one line and within SNS's limit of 100 characters.
+pub(crate) fn display_name(cx: &Context<'_>, arn: &str) -> Option<String> {
+    let name = find(cx, arn).ok()?.data.attributes.remove("DisplayName")?;
+    Some(format!("{name:.100}").replace(char::is_control, " "))
+}
+
 pub(super) fn find_tagged(
     cx: &Context<'_>,
     input: &Map<String, Value>,

@@ -6,6 +6,7 @@ use quorate_resources::route53::{
     self as stored, NAME_SERVERS, RecordSet, RecordType, Vpc, reversed, set_id,
 };
 use quorate_resources::{Empty, Resource as _};
+use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{Given as _, derived_id, error};
@@ -38,7 +39,10 @@ pub(super) fn create(
     if config.private_zone == Some(true) && request.vpc.is_none() {
         return Err(invalid("A private hosted zone needs a VPC."));
     }
-    request.vpc.iter().try_for_each(check_vpc)?;
+    if let Some(vpc) = &request.vpc {
+        check_vpc(vpc)?;
+        authorize_every_vpc(cx, vpc)?;
+    }
     let others = Vec::from_iter(Zone::list(cx.state, "").map(|one| one.data));
     if others
         .iter()
@@ -84,6 +88,29 @@ pub(super) fn create(
         delegation_set: delegation_set(&zone),
         location: format!("/2013-04-01/hostedzone/{id}"),
         vpc: request.vpc,
+    })
+}
+
+/// Authorizes a private zone for what it really covers: each VPC that exists, and any VPC that is created later.
+fn authorize_every_vpc(cx: &Context<'_>, named: &Vpc) -> Result<(), Exception> {
+    let rows = cx
+        .state
+        .table()
+        .resources(quorate_resources::ec2::Vpc::KIND, "");
+    let region = named.region.or_empty();
+    let mut ids = rows.map(|row| row.key.id.as_str()).chain(["vpc-*"]);
+    let checked = ids.try_for_each(|id| {
+        let need = Need::new("route53:CreateHostedZone", "*");
+        access::check(
+            cx,
+            need.with_key("route53:VPCs", format!("VPCId={id},VPCRegion={region}")),
+        )
+    });
+    checked.map_err(|why| {
+        Exception::new(why.kind(), format!(
+            "{}. A private zone answers the tasks of every VPC, so creating one needs the permission for every VPC.",
+            why.message().trim_end_matches('.')
+        ))
     })
 }
 
