@@ -105,6 +105,9 @@ pub enum Command {
         tags: Tags,
         /// The ARN of the principal that registered it.
         registered_by: String,
+        /// The cluster that claims a new family. The command is rejected if the family exists and is not this cluster's.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        owner: Option<ClusterName>,
     },
     /// DeregisterTaskDefinition.
     DeregisterDefinition {

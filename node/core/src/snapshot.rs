@@ -388,6 +388,7 @@ mod tests {
                 spec: Arc::default(),
                 tags: Vec::new(),
                 registered_by: String::new(),
+                owner: None,
             };
             let item = Item {
                 request: RequestId::from_u128(index.into()),

@@ -23,6 +23,7 @@ pub fn record(state: &State, cluster_id: &str) -> Option<Command> {
         references: Vec::new(),
         expires_at: None,
         due_at: None,
+        owner: None,
     };
     let transaction = Transaction {
         puts: vec![(RowKey::new(KIND, cluster_id), value)],

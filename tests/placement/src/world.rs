@@ -53,6 +53,7 @@ impl World {
                 spec: DefinitionSpec::default().into(),
                 tags: Vec::new(),
                 registered_by: String::new(),
+                owner: None,
             },
         ]);
         let mut numbers = 0..instances;

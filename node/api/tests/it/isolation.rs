@@ -8,7 +8,7 @@ use super::*;
 const MARKER: &str = "MARKER-B";
 
 /// The operations that a key for cluster `a` may call on any resource, each group with the reason why that is safe or accepted.
-const EXCEPTIONS: [(&str, &[&str]); 6] = [
+const EXCEPTIONS: [(&str, &[&str]); 7] = [
     ("Its token is the permission", &["FollowSubscriptionLink"]),
     (
         "They concern only the caller",
@@ -21,7 +21,7 @@ const EXCEPTIONS: [(&str, &[&str]); 6] = [
         ],
     ),
     (
-        "Task definitions and capacity providers belong to the account",
+        "Capacity providers, and families without an owner, belong to the account",
         &[
             "DescribeCapacityProviders",
             "DescribeTaskDefinition",
@@ -37,7 +37,18 @@ const EXCEPTIONS: [(&str, &[&str]); 6] = [
     ),
     (
         "It leaves out what the caller may not describe",
-        &["DescribeAttention", "ListRepositorySummaries"],
+        &[
+            "DescribeAttention",
+            "DescribeRepositories",
+            "DescribeSchedules",
+            "ListRepositorySummaries",
+            "ListSchedules",
+            "ListSecrets",
+        ],
+    ),
+    (
+        "All teams share the addresses of the registry and the balancers",
+        &["DescribeLoadBalancing", "GetAuthorizationToken"],
     ),
     (
         "A past state is read with the rights of the present",
@@ -71,16 +82,27 @@ fn teams() -> (TestApi, Value) {
     api.call_service(
         "secretsmanager",
         "CreateSecret",
-        json!({"Name": "b", "SecretString": MARKER}),
+        json!({"Name": "b", "SecretString": MARKER, "Description": MARKER}),
     )
     .unwrap();
+    api.sign_in_as("owner", "cluster", Some("b"));
+    api.call_service(
+        "ecr",
+        "CreateRepository",
+        json!({"repositoryName": "b/web"}),
+    )
+    .unwrap();
+    let mut schedule = ownership::schedule("b", "web:1");
+    schedule["Description"] = MARKER.into();
+    api.call_service("scheduler", "CreateSchedule", schedule)
+        .unwrap();
     let deployment = &listed["serviceDeploymentArn"];
     let names = json!({
         "clusterName": "b", "clusters": ["b"], "task": task, "tasks": [task], "service": service, "services": [service], "resourceArn": service,
         "containerInstance": instance, "containerInstances": [instance], "containerInstanceArn": instance,
         "attributes": [{"name": "mine", "targetId": instance}], "serviceDeploymentArn": deployment, "serviceDeploymentArns": [deployment],
         "serviceRevisionArns": [listed["targetServiceRevisionArn"]], "taskDefinition": "web", "desiredCount": 0, "status": "DRAINING", "force": true,
-        "include": ["TAGS"], "tagKeys": ["team"], "SecretId": "b", "Name": "b",
+        "include": ["TAGS"], "tagKeys": ["team"], "repositoryName": "b/web", "SecretId": "b", "Name": "b",
     });
     (api, names)
 }
@@ -127,7 +149,11 @@ fn a_key_for_one_cluster_is_denied_every_operation_on_another() {
         );
         assert_eq!(
             denied,
-            ["RegisterTaskDefinition"][..usize::from(access == "read-only")],
+            [
+                "DescribeLoadBalancing",
+                "GetAuthorizationToken",
+                "RegisterTaskDefinition"
+            ][..3 * usize::from(access == "read-only")],
             "{access}"
         );
     }

@@ -72,6 +72,9 @@ pub struct CallContext {
     pub is_tls: bool,
     /// The session's permissions. Empty unless temporary credentials signed the call.
     pub session: SessionScope,
+    /// The cluster that owns what the call creates. Only the steps of a larger request set it, so it is never sent or stored.
+    #[serde(skip)]
+    pub owner: Option<String>,
 }
 
 impl CallContext {

@@ -6,13 +6,34 @@ use std::sync::Arc;
 use super::Applier;
 use crate::command::{Change, Rejection, Reply};
 use crate::documents::{DefinitionSpec, Document, Tag};
-use crate::ids::{DefinitionId, Family};
+use crate::ids::{ClusterName, DefinitionId, Family};
 use crate::state::{DefinitionStatus, Service, ServiceStatus, TaskDefinition};
+use crate::table::{FAMILY, RowKey, RowValue, Transaction, TransactionError};
 
 /// The delay before retrying the purge of a deleted definition that was still in use.
 const PURGE_AGAIN_MS: u64 = 60_000;
 
 impl Applier<'_> {
+    /// Records the owner of a new family. Of two clusters that claim a family concurrently, the second gets a conflict.
+    pub(super) fn claim_family(
+        &mut self,
+        family: &Family,
+        owner: Option<&ClusterName>,
+    ) -> Result<(), TransactionError> {
+        let key = RowKey::new(FAMILY, family.as_str());
+        let Some(owner) = owner.filter(|it| self.state.table.owner(&key) != Some(*it)) else {
+            return Ok(());
+        };
+        if self.state.definitions_of(family).next().is_some() {
+            return Err(TransactionError::Conflict(key));
+        }
+        self.state.table.transact(&Transaction {
+            expected: vec![(key.clone(), None)],
+            puts: vec![(key, RowValue::owned_by(owner))],
+            ..Transaction::default()
+        })
+    }
+
     pub(super) fn register_definition(
         &mut self,
         family: &Family,

@@ -181,7 +181,11 @@ impl Applier<'_> {
                 spec,
                 tags,
                 registered_by,
-            } => self.register_definition(family, document, spec, tags, registered_by),
+                owner,
+            } => {
+                self.claim_family(family, owner.as_ref())?;
+                self.register_definition(family, document, spec, tags, registered_by)
+            }
             Command::DeregisterDefinition { id } => self.deregister_definition(id),
             Command::DeleteDefinitions { ids } => Ok(self.delete_definitions(ids)),
             Command::PurgeDefinitions => Ok(self.purge_definitions()),

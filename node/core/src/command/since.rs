@@ -23,6 +23,10 @@ impl Command {
     #[expect(clippy::too_many_lines, reason = "one flat match over all commands")]
     pub fn since(&self) -> StateVersion {
         match self {
+            Command::RegisterDefinition { owner: Some(_), .. } => StateVersion::PROJECTS,
+            Command::Transact(new) if new.puts.iter().any(|(_, row)| row.owner.is_some()) => {
+                StateVersion::PROJECTS
+            }
             Command::RegisterDefinition { spec, .. } if spec.has_extensions() => {
                 StateVersion::COMPOSE
             }

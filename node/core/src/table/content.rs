@@ -111,6 +111,7 @@ mod tests {
                 references: Vec::new(),
                 expires_at: None,
                 due_at: None,
+                owner: None,
             },
         });
         let mut indexes = Indexes::default();

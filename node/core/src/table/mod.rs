@@ -14,7 +14,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::content::{BlobPlace, SECRET};
 use crate::documents::{Document, Tags};
+use crate::ids::ClusterName;
 use crate::time::Millis;
+
+/// The kind of the empty rows that hold the owners of task definition families. A row's id is its family.
+pub const FAMILY: &str = "ecs:family";
 
 /// Identifies a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -72,6 +76,24 @@ pub struct RowValue {
     /// When the leader has to act on the row. The service that owns the kind decides what that means.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_at: Option<Millis>,
+    /// The cluster that the resource belongs to. A write without an owner keeps the stored owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<ClusterName>,
+}
+
+impl RowValue {
+    /// A row that has an owner and no content.
+    #[must_use]
+    pub fn owned_by(owner: &ClusterName) -> Self {
+        Self {
+            body: Document::of(&quorate_resources::Empty {}),
+            tags: Tags::new(),
+            references: Vec::new(),
+            expires_at: None,
+            due_at: None,
+            owner: Some(owner.clone()),
+        }
+    }
 }
 
 /// A stored row.
@@ -142,6 +164,12 @@ impl Table {
     #[must_use]
     pub fn get(&self, key: &RowKey) -> Option<&Row> {
         self.rows.get(key).map(Arc::as_ref)
+    }
+
+    /// The cluster that owns the row with this key.
+    #[must_use]
+    pub fn owner(&self, key: &RowKey) -> Option<&ClusterName> {
+        self.get(key)?.value.owner.as_ref()
     }
 
     /// The body of the resource with this id.
@@ -249,10 +277,12 @@ impl Table {
             .flat_map(|key| next.delete(key))
             .collect();
         for (key, value) in &transaction.puts {
+            let mut value = value.clone();
+            value.owner = value.owner.or_else(|| next.owner(key).cloned());
             next.insert(Row {
                 key: key.clone(),
                 version: next.transactions,
-                value: value.clone(),
+                value,
             });
         }
         let added = transaction
@@ -361,6 +391,7 @@ mod tests {
             references: references.to_vec(),
             expires_at,
             due_at: None,
+            owner: None,
         };
         Transaction {
             puts: vec![(key, value)],

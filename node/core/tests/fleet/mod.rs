@@ -172,6 +172,7 @@ impl Fleet {
                 spec: Arc::new(spec),
                 tags: Vec::new(),
                 registered_by: String::new(),
+                owner: None,
             });
         }
         (1..=INSTANCES).for_each(|number| fleet.register(number));

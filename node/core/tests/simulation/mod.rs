@@ -106,6 +106,7 @@ impl Simulation {
             }),
             tags: Vec::new(),
             registered_by: String::new(),
+            owner: None,
         });
         for (number, machine) in (1..).zip(machines) {
             simulation.register(number, *machine);

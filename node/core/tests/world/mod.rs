@@ -341,6 +341,7 @@ fn register_definition() -> Command {
         spec: Arc::new(DefinitionSpec::default()),
         tags: Vec::new(),
         registered_by: "arn:aws:iam::000000000000:user/test".into(),
+        owner: None,
     }
 }
 

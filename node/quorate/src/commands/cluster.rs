@@ -20,6 +20,16 @@ pub(crate) enum ClusterCommand {
         /// Name of the cluster: up to 255 letters, digits, `-` and `_`
         name: String,
     },
+    /// Give an existing resource to an ECS cluster, so that the keys of that cluster can use it and those of other clusters cannot
+    Assign {
+        /// Name or ARN of the cluster
+        cluster: String,
+        /// Kind of the resource
+        #[arg(value_parser = ["family", "repository", "secret", "role", "schedule", "host-name", "security-group", "target-group", "namespace", "backup-destination"])]
+        kind: String,
+        /// Name of the resource. For a security group or a namespace, give its id. For a target group, give its ARN
+        name: String,
+    },
     /// Delete an ECS cluster. It must have no tasks and no instances
     Delete {
         /// Name or ARN of the cluster
@@ -38,6 +48,16 @@ pub(crate) async fn run(command: ClusterCommand, client_args: &ClientArgs) -> Re
             client
                 .call("CreateCluster", json!({"clusterName": name}))
                 .await?
+        }
+        ClusterCommand::Assign {
+            cluster,
+            kind,
+            name,
+        } => {
+            let request = json!({"cluster": cluster, "kind": kind, "name": name});
+            client.call_quorate("AssignOwner", request.clone()).await?;
+            let text = format!("The {kind} {name} now belongs to the cluster {cluster}.\n");
+            return show_text(client_args.output, &request, &text);
         }
         ClusterCommand::Delete { cluster } => {
             client

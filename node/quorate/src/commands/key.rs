@@ -22,7 +22,7 @@ pub(crate) enum KeyCommand {
         /// Limit the user to viewing clusters, registering task definitions, and running services and tasks that have no access to their hosts
         #[arg(long)]
         deployer: bool,
-        /// Limit the user to this cluster. Without --read-only or --deployer, the user can do everything in that cluster
+        /// Limit the user to this cluster, which owns what the user creates. Without --read-only or --deployer, the user can do everything in that cluster
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
     },

@@ -434,6 +434,7 @@ pub(super) fn register(family: &str, request: u128) -> Item {
         spec: Arc::new(DefinitionSpec::parse(object).unwrap()),
         tags: Tags::default(),
         registered_by: "test".to_owned(),
+        owner: None,
     };
     Item {
         request: RequestId::from_u128(request),

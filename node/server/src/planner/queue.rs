@@ -336,6 +336,7 @@ mod tests {
             document: Document::new(document),
             tags: Vec::new(),
             registered_by: String::new(),
+            owner: None,
         }
     }
 

@@ -28,6 +28,7 @@ pub mod monitoring;
 pub mod notification_settings;
 pub mod operation;
 pub mod outbound;
+pub mod ownership;
 pub mod quotas;
 pub mod recipients;
 pub mod records;

@@ -6,6 +6,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::Paging;
 use quorate_core::documents::tags::{self, TAGS_MAX};
 use quorate_core::documents::{Document, Tag, Tags};
+use quorate_core::ids::ClusterName;
 use quorate_core::state::{Sealed, State};
 use quorate_core::table::{Row, RowKey, RowValue, Transaction};
 use quorate_core::{Command, Millis};
@@ -195,6 +196,14 @@ impl Changes {
         self.0.puts.push((record.key.clone(), value));
     }
 
+    /// Writes a resource, and gives it to a cluster.
+    pub fn put_owned<T: Serialize>(&mut self, record: &Record<T>, owner: &ClusterName) {
+        self.put(record);
+        if let Some((_, value)) = self.0.puts.last_mut() {
+            value.owner = Some(owner.clone());
+        }
+    }
+
     /// Deletes a resource with its parts.
     pub fn delete<T>(&mut self, record: &Record<T>) {
         self.0.expected.push((record.key.clone(), record.version));
@@ -268,6 +277,7 @@ fn value(data: &impl Serialize) -> RowValue {
         references: Vec::new(),
         expires_at: None,
         due_at: None,
+        owner: None,
     }
 }
 

@@ -60,7 +60,14 @@ pub fn needs_at_launch(state: &State, arn_scope: &ArnScope, reference: &str) -> 
         && !reference.starts_with("arn:")
         && (secrets::exists(state, reference) || !ssm::exists(state, arn_scope, reference));
     let later = may_change.then(|| secret_need(state, arn_scope, reference));
-    [now].into_iter().chain(later).collect()
+    // A launch creates no secret, so a missing secret would not become the caller's.
+    let needs = [now].into_iter().chain(later);
+    needs
+        .map(|need| Need {
+            is_absent: false,
+            ..need
+        })
+        .collect()
 }
 
 /// The reference as Secrets Manager takes it, unless it means a parameter.

@@ -55,7 +55,7 @@ pub(crate) struct CreateArgs {
     /// Security group of an awsvpc task (repeatable)
     #[arg(long, value_name = "ID", requires = "subnet")]
     security_group: Vec<String>,
-    /// Name of the role that starts the task. The default is created if it does not exist
+    /// Name of the role that starts the task. The default is created if it does not exist. A key that is limited to a cluster uses that cluster's role instead
     #[arg(long, default_value = DEFAULT_ROLE)]
     role: String,
     #[command(flatten)]
@@ -155,7 +155,9 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
             .to_string()
             .into();
     }
-    target["RoleArn"] = role_arn(&args.role, client).await?.into();
+    target["RoleArn"] = role_arn(&args.role, &cluster.cluster_name, client)
+        .await?
+        .into();
     let schedule = json!({
         "GroupName": group, "Name": name, "ScheduleExpression": expression, "ScheduleExpressionTimezone": args.time_zone,
         "FlexibleTimeWindow": {"Mode": "OFF"}, "Target": target, "ClientToken": client_token(),
@@ -166,7 +168,7 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
     Ok(args.name.clone())
 }
 
-async fn role_arn(name: &str, client: &Client) -> Result<String, Failure> {
+async fn role_arn(name: &str, cluster: &str, client: &Client) -> Result<String, Failure> {
     let iam = async |operation, body| client.call_service("iam", operation, body).await;
     let found = match iam("GetRole", json!({"RoleName": name})).await {
         Err(error)
@@ -182,6 +184,15 @@ async fn role_arn(name: &str, client: &Client) -> Result<String, Failure> {
                 "created the role {name}, which may start any task; --role names another"
             ));
             created
+        }
+        Err(denial)
+            if name == DEFAULT_ROLE
+                && denial
+                    .code()
+                    .is_some_and(|code| code.starts_with("AccessDenied")) =>
+        {
+            let own = json!({"RoleName": quorate_api::admin::scheduler_role(cluster)});
+            iam("GetRole", own).await.map_err(|_| denial)?
         }
         other => other?,
     };

@@ -68,6 +68,7 @@ fn define_web() -> Command {
         document: Document::new(&document),
         tags: Vec::new(),
         registered_by: String::new(),
+        owner: None,
     }
 }
 

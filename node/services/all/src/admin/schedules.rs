@@ -7,20 +7,22 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_aws::paging::Order;
 use quorate_core::Millis;
-use quorate_core::table::Row;
+use quorate_core::table::{Row, RowKey};
 use quorate_responses::admin;
 use quorate_services_automation::automation::runs::{self, Run, RunHistory};
 use quorate_services_automation::automation::timer::Timer;
 use quorate_services_automation::events::rules::{self, Rule};
 use quorate_services_automation::scheduler::schedules::{self, Schedule};
+use quorate_services_base::access::Need;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Resource as _};
-use quorate_services_base::{json, typed};
+use quorate_services_base::{json, ownership, typed};
 use serde::Deserialize;
 
 /// How many upcoming occurrences are shown for a single source. A list of sources shows one occurrence per source.
 const NEXT_SHOWN: usize = 5;
 const RUNS_SHOWN: usize = 100;
+const DESCRIBE: &str = "quorate:DescribeSchedules";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -48,12 +50,24 @@ fn rule(cx: &Context<'_>, source: &str) -> Option<Record<Rule>> {
     Record::get(cx.state, source.strip_prefix("rule/")?)
 }
 
+/// `action` on a source. Only schedules have owners.
+pub(super) fn need(cx: &Context<'_>, action: &str, source: &str) -> Need {
+    let need = Need::new(action, "*");
+    match source.strip_prefix("schedule/") {
+        Some(id) => need.owned(cx.state, &RowKey::new(Schedule::KIND, id)),
+        None if source.is_empty() && action == DESCRIBE => need.of_filtered_list(),
+        None => need,
+    }
+}
+
 pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     typed::list(cx, input, |cx, request: DescribeRequest, paging| {
+        let shows = ownership::list_filter(cx);
+        let is_visible = |source: &String| shows(&|| need(cx, DESCRIBE, source));
         if let Some(source) = request.source {
             let shown = render(cx, &source, NEXT_SHOWN, RUNS_SHOWN);
             let is_known = shown.state != "DELETED" || !shown.runs.is_empty();
-            return is_known
+            return (is_known && is_visible(&source))
                 .then(|| admin::ScheduleList {
                     schedules: vec![shown],
                     next_token: None,
@@ -68,7 +82,7 @@ pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
         };
         let sources =
             of_kind(Rule::KIND, rules::source).chain(of_kind(Schedule::KIND, schedules::source));
-        let page = paging.page(Order::Ascending, sources, Clone::clone)?;
+        let page = paging.page(Order::Ascending, sources.filter(is_visible), Clone::clone)?;
         Ok(admin::ScheduleList {
             schedules: page
                 .items

@@ -15,6 +15,7 @@ use quorate_services_base::access::{ATTRIBUTE_KEY, SET_ATTRIBUTE};
 use quorate_services_base::access::{Need, each_named, texts, values_at};
 use quorate_services_base::context::Context;
 use quorate_services_base::operation::Operation;
+use quorate_services_base::ownership;
 use quorate_services_ecs::ecs::{definitions, tags};
 use serde_json::{Map, Value};
 
@@ -71,7 +72,7 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
                 .flat_map(|it| values_at(input, it))
                 .any(|key| key == quorate_resources::elbv2::URL_TAG) =>
         {
-            needs.push(Need::new("elasticloadbalancing:CreateRule", "*"));
+            needs.extend(to_route(&needs[0]));
         }
         "ExecuteCommand" | "ForwardPort" => call.add_session(operation, &mut needs),
         "PutAttributes" | "DeleteAttributes" | "RegisterContainerInstance" => {
@@ -90,6 +91,22 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
     needs
 }
 
+/// The permission to give the service of `own` a route: on all listeners, or on the service's cluster.
+fn to_route(own: &Need) -> Vec<Need> {
+    let cluster = own.keys.get("ecs:cluster").next().unwrap_or("*");
+    let forms = [
+        ("elasticloadbalancing:CreateRule", "*"),
+        (crate::steps::MANAGE_NETWORK, cluster),
+    ];
+    let mut needs = Need::any_of(&forms);
+    // A Deny of the cluster's permission leaves the permission on listeners in force.
+    needs.retain(|it| it.action != crate::steps::MANAGE_NETWORK);
+    needs
+        .into_iter()
+        .map(|it| it.with_key("ecs:cluster", cluster))
+        .collect()
+}
+
 /// The ECS listing whose permission also covers the operation `name`.
 fn equivalent_listing(name: &str) -> Option<&'static str> {
     match name {
@@ -106,7 +123,12 @@ fn on_named_resources(call: &Call<'_>, operation: &Operation) -> Vec<Need> {
     let input = call.input;
     let mut needs = match operation.name {
         "RegisterTaskDefinition" => each_named(operation, input, "*", |action, family| {
-            Need::new(action, call.arn(&format!("task-definition/{family}:*")))
+            let mut need = Need::new(action, call.arn(&format!("task-definition/{family}:*")));
+            if let Ok(family) = family.parse() {
+                need = ownership::in_family(call.cx.state, &family, need);
+                ownership::add_users(call.cx, &mut need, |it| it.id.family == family);
+            }
+            need
         }),
         "PutAttributes" | "DeleteAttributes" => call.attribute_targets(operation),
         _ => {
@@ -166,6 +188,14 @@ impl Call<'_> {
                     .tagged(self.cx.state.tags_of(&Tagged::Service(key.clone()))),
                 None => Need::new(action, text),
             },
+            // The family has no active revision now, but a point-in-time read may find one.
+            ("task-definition", _)
+                if let Ok(DefinitionReference::Newest(family)) =
+                    self.cx.arn_scope.parse_definition(text) =>
+            {
+                let need = Need::new(action, self.arn(&format!("{kind}/{text}")));
+                ownership::in_family(self.cx.state, &family, need)
+            }
             _ => Need::new(action, self.arn(&format!("{kind}/{text}"))),
         }
     }
@@ -221,6 +251,7 @@ impl Call<'_> {
         match resource {
             Tagged::Service(key) => self.in_service(need, key),
             Tagged::TaskSet(key) => self.in_service(need, &key.service),
+            Tagged::Definition(id) => ownership::in_family(state, &id.family, need),
             _ => need,
         }
     }

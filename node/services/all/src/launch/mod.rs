@@ -1,6 +1,7 @@
 //! Authorizes every launch of tasks, in one place. The check uses the resources that the handler has resolved, so it is the same
 //! for every operation and schedule.
 
+mod contents;
 mod sharing;
 mod timed;
 
@@ -12,6 +13,7 @@ use quorate_core::documents::definition::features::is_set;
 use quorate_core::documents::definition::privileges::{Roles, role_key};
 use quorate_core::documents::{NetworkMode, PauseHook, ServiceSpec};
 use quorate_core::ids::{ClusterName, DefinitionId, ProviderName, ServiceKey};
+use quorate_core::network::NetworkRequest;
 use quorate_core::placement::Pool;
 use quorate_core::state::{Instance, InstanceStatus, TaskDefinition};
 use quorate_services_base::access::{Author, Need, Subject, check, check_all, values_at};
@@ -19,9 +21,9 @@ use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::identity::rows::Entity;
 use quorate_services_base::json::{items, text};
 use quorate_services_base::operation::Operation;
+use quorate_services_base::ownership;
 use quorate_services_base::records::{Record, object};
-use quorate_services_identity::iam::task_roles::pass_role;
-use quorate_services_identity::task_secrets;
+use quorate_services_identity::iam::task_roles::pass_roles;
 use quorate_services_volumes::volumes::policy::COMMAND_SETTINGS;
 use quorate_services_volumes::volumes::users::Users;
 use serde_json::{Map, Value, json};
@@ -53,14 +55,26 @@ pub(crate) struct Launch<'a> {
     is_fargate: bool,
 }
 
-/// Authorizes the launches of a write whose call is allowed. `input` gives the call's input again.
+/// Authorizes the launches of a write whose call is allowed, and gives what the write creates an owner. `input` gives the call's
+/// input again.
 pub fn authorize(
     cx: &Context<'_>,
     operation: &Operation,
     input: impl FnOnce() -> Result<Input, Exception>,
-    intent: Intent,
+    mut intent: Intent,
 ) -> Result<Authorized, Exception> {
-    let (key, deploy, spec) = match &intent {
+    check_launches(cx, operation, input, &intent)?;
+    ownership::stamp(cx, &mut intent);
+    Ok(Authorized(intent))
+}
+
+fn check_launches(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: impl FnOnce() -> Result<Input, Exception>,
+    intent: &Intent,
+) -> Result<(), Exception> {
+    let (key, deploy, spec) = match intent {
         Intent::Run { ask, .. } => {
             let launch = Launch {
                 is_fargate: is_fargate(
@@ -75,20 +89,18 @@ pub fn authorize(
             };
             launch.check_new(cx, operation, input)?;
             // The creator of a schedule chose its security groups, and was authorized for them at that time.
-            let is_scheduled = cx.caller.access_key_id.is_empty();
-            launch.check_surroundings(
-                cx,
-                ask.network.security_groups.iter().filter(|_| !is_scheduled),
-            )?;
-            return Ok(Authorized(intent));
+            let is_scheduled =
+                cx.caller.access_key_id.is_empty() && cx.caller.context.owner.is_none();
+            let groups = sharing::groups_of(&ask.network);
+            return launch.check_surroundings(cx, groups.iter().filter(|_| !is_scheduled));
         }
         Intent::Change(command) | Intent::ChangeSome { command, .. } => match command {
             Command::CreateService(new) => (&new.key, new.deploy.as_ref(), Some(&new.spec)),
             Command::UpdateService(new) => (&new.key, new.deploy.as_ref(), Some(&new.spec)),
             Command::CreateTaskSet(new) => (&new.service, Some(&new.deploy), None),
-            other => return timed::check(cx, operation, input, other).map(|()| Authorized(intent)),
+            other => return timed::check(cx, operation, input, other),
         },
-        Intent::HandOver(_) | Intent::Already(_) => return Ok(Authorized(intent)),
+        Intent::HandOver(_) | Intent::Already(_) => return Ok(()),
     };
     if let Some(spec) = spec {
         check_hooks(cx, key, spec, deploy)?;
@@ -125,9 +137,15 @@ pub fn authorize(
         if !is_running || hooks.any(|task| task.definition.is_none()) {
             launch.check_new(cx, operation, input)?;
         }
-        launch.check_surroundings(cx, &sharing::joined_by(document, revision))?;
+        let mut joins = sharing::joined_by(document, revision);
+        joins.extend(
+            sharing::groups_of(&NetworkRequest::of_revision(document))
+                .iter()
+                .cloned(),
+        );
+        launch.check_surroundings(cx, &joins)?;
     }
-    Ok(Authorized(intent))
+    Ok(())
 }
 
 /// Authorizes lifecycle hooks. A hook that this call sets is authorized for the caller. A hook that runs the revision being
@@ -217,11 +235,7 @@ pub(crate) fn add_privileges(
             need.keys.add("quorate:HostAccess", *kind);
         }
     }
-    needs.extend(
-        roles
-            .all()
-            .map(|role| pass_role(cx.state, cx.arn_scope, role)),
-    );
+    needs.extend(pass_roles(cx, roles));
 }
 
 fn runs_processes(instance: &Instance) -> bool {
@@ -256,6 +270,7 @@ impl<'a> Launch<'a> {
         if !Subject::of(cx).is_unrestricted() {
             self.check_call(cx, operation, &input()?)?;
         }
+        self.check_uploads(cx)?;
         self.check_files(cx)
     }
 
@@ -308,6 +323,7 @@ impl<'a> Launch<'a> {
         add_privileges(cx, needs, &self.roles(), &host_access);
         needs.extend(self.secrets(cx));
         needs.extend(self.images(cx));
+        needs.extend(self.foreign_family_and_logs(cx));
         needs.extend(self.backup_labels(cx, cluster));
     }
 
@@ -339,38 +355,6 @@ impl<'a> Launch<'a> {
 
     fn execution_role(&self, cx: &Context<'_>) -> Option<Record<Entity>> {
         Record::at(cx.state, &role_key(&self.roles().execution?))
-    }
-
-    /// The permissions that the caller needs for the task's secrets. If the task has an execution role, that role is checked at
-    /// task start instead.
-    fn secrets(&self, cx: &Context<'_>) -> Vec<Need> {
-        let containers = self.definition.features().containers.iter();
-        let references: Vec<_> = containers
-            .flat_map(|container| &container.secrets)
-            .collect();
-        if references.is_empty() || self.execution_role(cx).is_some() {
-            return Vec::new();
-        }
-        let needs =
-            |reference: &&String| task_secrets::needs_at_launch(cx.state, cx.arn_scope, reference);
-        references.iter().flat_map(needs).collect()
-    }
-
-    /// The permissions that the caller needs for images in the cluster's registry. If the task has an execution role, that role
-    /// is checked instead.
-    fn images(&self, cx: &Context<'_>) -> Vec<Need> {
-        let mut needs: Vec<_> = self
-            .definition
-            .spec
-            .images()
-            .flat_map(|it| {
-                quorate_services_images::ecr::access::needs_to_pull(cx.state, cx.arn_scope, it)
-            })
-            .collect();
-        if !needs.is_empty() && self.execution_role(cx).is_some() {
-            needs.clear();
-        }
-        needs
     }
 
     fn run_task(&self, cx: &Context<'_>, cluster: &ClusterName) -> Need {

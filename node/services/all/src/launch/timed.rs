@@ -8,6 +8,7 @@ use quorate_aws::input::Input;
 use quorate_core::Command;
 use quorate_core::arn::DefinitionReference;
 use quorate_core::ids::{DefinitionId, Family, ProviderName};
+use quorate_core::network::NetworkRequest;
 use quorate_core::state::{DefinitionStatus, TaskDefinition};
 use quorate_resources::events::Target;
 use quorate_services_automation::automation::universal::launched_by;
@@ -61,11 +62,18 @@ pub(super) fn check(
         else {
             continue;
         };
-        for group in values_at(
-            target,
-            "EcsParameters.NetworkConfiguration.awsvpcConfiguration.SecurityGroups",
-        ) {
-            sharing::check(cx, &cluster, &group)?;
+        let list = |member: &str| {
+            values_at(
+                target,
+                &format!("EcsParameters.NetworkConfiguration.awsvpcConfiguration.{member}"),
+            )
+        };
+        let network = NetworkRequest {
+            subnets: list("Subnets"),
+            security_groups: list("SecurityGroups"),
+        };
+        for group in sharing::groups_of(&network) {
+            sharing::check(cx, &cluster, group)?;
         }
     }
     Ok(())
@@ -79,6 +87,7 @@ fn registered(cx: &Context<'_>, command: &Command) -> Option<TaskDefinition> {
         spec,
         tags,
         registered_by,
+        ..
     } = command
     else {
         return None;

@@ -5,6 +5,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
 use quorate_aws::time::timestamp;
 use quorate_core::Millis;
+use quorate_core::table::RowKey;
 use quorate_resources::Empty;
 use quorate_resources::events::{self, Enablement};
 use quorate_services_base::access::{Need, by_template, texts};
@@ -86,6 +87,9 @@ pub(super) fn needs(
     operation: &Operation,
     input: &Map<String, Value>,
 ) -> Vec<Need> {
+    if operation.name == "ListSchedules" {
+        return vec![Need::new(operation.action(), "*").of_filtered_list()];
+    }
     if !operation.resource.starts_with("schedule/") {
         let group = texts(input, "Name").filter(|_| operation.name == "DeleteScheduleGroup");
         let schedules = group.map(|group| {
@@ -108,13 +112,15 @@ pub(super) fn needs(
     let role = input
         .get("Target")
         .map(|target| pass_role_to(cx.state, cx.arn_scope, text(&target["RoleArn"]), PRINCIPAL));
-    [Need::new(
-        operation.action(),
-        arn::regional(cx.arn_scope, NAME, &source(&id)),
-    )]
-    .into_iter()
-    .chain(role)
-    .collect()
+    [need(cx, &operation.action(), &id)]
+        .into_iter()
+        .chain(role)
+        .collect()
+}
+
+fn need(cx: &Context<'_>, action: &str, id: &str) -> Need {
+    Need::new(action, arn::regional(cx.arn_scope, NAME, &source(id)))
+        .owned(cx.state, &RowKey::new(Schedule::KIND, id))
 }
 
 fn id_of(group: Option<&str>, name: &str) -> String {
@@ -352,6 +358,8 @@ pub(super) fn list(
                         .is_some_and(|one| one.settings.state.as_str() == state)
                 })
         });
+    let shows = quorate_services_base::ownership::list_filter(cx);
+    let rows = rows.filter(|row| shows(&|| need(cx, "scheduler:GetSchedule", &row.key.id)));
     let page = paging.page(Order::Ascending, rows, |row| row.key.id.clone())?;
     let schedules = page
         .items

@@ -27,6 +27,7 @@ pub use self::rights::RightsCache;
 pub use self::rights::Subject;
 use crate::context::Context;
 use crate::operation::Operation;
+use crate::ownership;
 
 /// A longer ARN or condition value is denied, because matching takes time proportional to pattern length times text length.
 const TEXT_BYTES_MAX: usize = 2048;
@@ -114,8 +115,12 @@ pub fn denial_text(principal: &str, need: &Need, why: &str) -> String {
         true => String::new(),
         false => format!(". The task has host access: {}", kinds.join(", ")),
     };
+    let owner = need
+        .owner()
+        .map(|it| format!(". The resource belongs to the cluster {it}"))
+        .unwrap_or_default();
     format!(
-        "User: {principal} is not authorized to perform: {} on resource: {:.TEXT_BYTES_MAX$} {why}{host_access}",
+        "User: {principal} is not authorized to perform: {} on resource: {:.TEXT_BYTES_MAX$} {why}{owner}{host_access}",
         need.action, need.resource
     )
 }
@@ -150,6 +155,9 @@ fn decide(
     needs.iter().try_for_each(|need| {
         let mut keys = common.clone();
         keys.extend(&need.keys);
+        if need.is_absent && let Some(owner) = ownership::of_new(cx) {
+            keys.add(ownership::OWNER_KEY, owner.as_str());
+        }
         if need.action == *action {
             keys.extend(&own);
         }

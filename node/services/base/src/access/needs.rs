@@ -2,13 +2,16 @@
 
 use quorate_aws::arn;
 use quorate_aws::policy::{Keys, Policy};
+use quorate_core::State;
 use quorate_core::balancing::INGRESS_ATTRIBUTE;
 use quorate_core::documents::Tags;
 use quorate_core::ids::ClusterName;
+use quorate_core::table::RowKey;
 use serde_json::{Map, Value};
 
 use crate::context::Context;
 use crate::operation::Operation;
+use crate::ownership::OWNER_KEY;
 
 /// A permission that a call requires: one action on one resource.
 pub struct Need {
@@ -26,6 +29,8 @@ pub struct Need {
     pub is_allowed_by_default: bool,
     /// An alternative permission that is also sufficient.
     pub fallback: Option<Box<Need>>,
+    /// Whether the resource can have an owner and does not exist. Policies then see the owner that the caller would give it.
+    pub is_absent: bool,
 }
 
 impl Need {
@@ -38,6 +43,7 @@ impl Need {
             resource_policy: None,
             is_allowed_by_default: false,
             fallback: None,
+            is_absent: false,
         }
     }
 
@@ -65,6 +71,28 @@ impl Need {
     pub fn with_key(mut self, name: &str, value: impl Into<String>) -> Self {
         self.keys.add(name, value);
         self
+    }
+
+    /// Adds the owner of the resource's row, which need not exist.
+    pub fn owned(mut self, state: &State, key: &RowKey) -> Self {
+        self.is_absent = state.table().get(key).is_none();
+        if let Some(owner) = state.table().owner(key) {
+            self.keys.add(OWNER_KEY, owner.as_str());
+        }
+        self
+    }
+
+    /// Marks the permission for a list that `ownership::list_filter` narrows. Policies see the caller's home cluster as its owner.
+    pub fn of_filtered_list(self) -> Self {
+        Self {
+            is_absent: true,
+            ..self
+        }
+    }
+
+    /// The name of the cluster that owns the resource.
+    pub fn owner(&self) -> Option<&str> {
+        self.keys.get(OWNER_KEY).next()
     }
 
     /// Adds the resource's tags, as `aws:ResourceTag/KEY` and under the service's own prefix.
@@ -154,7 +182,7 @@ pub fn by_template(
         };
         let key = resource
             .split_once('/')
-            .map(|(kind, id)| quorate_core::table::RowKey::new(&format!("{service}:{kind}"), id));
+            .map(|(kind, id)| RowKey::new(&format!("{service}:{kind}"), id));
         let row = key.and_then(|key| cx.state.table().get(&key));
         Need::new(action, format!("{start}{resource}")).tagged(row.map(|row| &row.value.tags))
     })

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_aws::arn;
 use quorate_aws::policy::{Decision, Keys, Policy, PolicyKind, Request, evaluate};
+use quorate_core::ids::ClusterName;
 use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
 
 use super::{Need, is_active};
 use crate::context::Context;
-use crate::identity::rows::preset_supplement;
 use crate::identity::rows::{DENY_ALL, Entity, EntityKind, default_document};
 use crate::records::{Record, is_unreadable};
 
@@ -27,6 +27,8 @@ pub struct Rights {
     /// The condition keys of the principal.
     pub keys: Keys,
     is_unrestricted: bool,
+    /// The cluster that owns the user or the role.
+    home: Option<ClusterName>,
 }
 
 impl Rights {
@@ -56,10 +58,6 @@ impl Rights {
             );
             policies.extend(managed(state, arn_scope, &holder.data.attached));
         }
-        policies.extend(
-            preset_supplement(&entity.data)
-                .filter_map(|text| parsed("of presets".to_owned(), text)),
-        );
         let (arn, mut keys) = (entity.arn(arn_scope), Keys::default());
         keys.add("aws:PrincipalArn", &arn);
         keys.add("aws:PrincipalIsAWSService", "false");
@@ -86,6 +84,7 @@ impl Rights {
             policies,
             keys,
             is_unrestricted,
+            home: state.table().owner(&entity.key).cloned(),
         }
     }
 
@@ -273,6 +272,10 @@ impl Subject {
                 Identity::Limited(rights) => rights.is_unrestricted,
                 Identity::Nobody => false,
             }
+    }
+
+    pub(crate) fn home(&self) -> Option<&ClusterName> {
+        self.rights()?.home.as_ref()
     }
 
     pub(super) fn keys(&self) -> Option<&Keys> {

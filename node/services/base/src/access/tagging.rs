@@ -76,6 +76,7 @@ pub(crate) fn needs(
             .with_key(&format!("{service}:CreateAction"), name);
         if need.resource == own.resource {
             need.keys.extend(&own.keys);
+            need.is_absent = own.is_absent;
         } else if let Some(cluster) = own.keys.get("ecs:cluster").next() {
             need.keys.add("ecs:cluster", cluster);
         }

@@ -1,6 +1,7 @@
 //! The stored facts about principals that authorization reads: users, groups, roles, policies and the times of access keys.
 
 pub mod key_times;
+pub mod presets;
 pub mod provider;
 pub mod rows;
 

@@ -43,6 +43,7 @@ pub struct Entity {
     pub id: String,
     pub created_at: Millis,
     /// Documents by policy name.
+    #[serde(deserialize_with = "super::presets::read_inline")]
     pub inline: BTreeMap<String, String>,
     /// ARNs of managed policies, sorted.
     pub attached: Vec<String>,
@@ -275,25 +276,6 @@ pub fn no_such_entity(text: String) -> Exception {
 
 /// The inline policy of a user that was created with a preset.
 pub const PRESET_POLICY: &str = "quorate-preset";
-
-/// Extra permissions for every user with a preset. They are not in the stored policy, because users that earlier releases created
-/// need them too.
-pub(crate) fn preset_supplement(user: &Entity) -> impl Iterator<Item = &'static str> {
-    const TAG: &str = r#"{"Statement": {"Sid": "TagNewDefinitions", "Effect": "Allow", "Action": "ecs:TagResource", "Resource": "*",
-        "Condition": {"StringEquals": {"ecs:CreateAction": "RegisterTaskDefinition"}}}}"#;
-    const LIST: &str = r#"{"Statement": {"Sid": "ListImages", "Effect": "Allow", "Action": ["ecr:Describe*", "ecr:List*"], "Resource": "*"}}"#;
-    const PULL: &str = r#"{"Statement": {"Sid": "PullImages", "Effect": "Allow", "Action": ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"], "Resource": "*"}}"#;
-    let preset = user.inline.get(PRESET_POLICY);
-    let of_all_clusters = preset.filter(|text| !text.contains("ecs:cluster"));
-    let of_deployer = of_all_clusters.filter(|text| text.contains("ecs:RunTask"));
-    [
-        preset.map(|_| TAG),
-        of_all_clusters.map(|_| LIST),
-        of_deployer.map(|_| PULL),
-    ]
-    .into_iter()
-    .flatten()
-}
 
 pub fn unique_id(cx: &Context<'_>, prefix: &str) -> String {
     user_id(&cx.request.to_string()).replacen("AIDA", prefix, 1)

@@ -94,6 +94,7 @@ pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception>
         spec: Arc::new(spec),
         tags: given,
         registered_by: cx.caller.arn.clone(),
+        owner: None,
     }))
 }
 
@@ -220,9 +221,11 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
         .family_prefix
         .as_deref()
         .filter(|family| !family.is_empty());
+    let shows = quorate_services_base::ownership::family_filter(cx);
     let wanted = |definition: &&TaskDefinition| {
         definition.status.as_str() == status
             && family.is_none_or(|family| definition.id.family.as_str() == family)
+            && shows(&definition.id.family)
     };
     let key = |definition: &&TaskDefinition| definition.id.clone();
     let last = paging
@@ -265,8 +268,9 @@ pub fn families(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
         Some("INACTIVE") => record.active_count == 0 && exists(family),
         _ => record.active_count > 0 || exists(family),
     };
+    let shows = quorate_services_base::ownership::family_filter(cx);
     let wanted = cx.state.families().filter(|(family, record)| {
-        family.as_str().starts_with(&prefix) && has_status(family, record)
+        family.as_str().starts_with(&prefix) && has_status(family, record) && shows(family)
     });
     let page = paging.page(Order::Ascending, wanted, |(family, _)| (*family).clone())?;
     Ok(render::body(&Families {

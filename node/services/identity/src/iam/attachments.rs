@@ -6,7 +6,7 @@ use quorate_aws::policy::{DOCUMENT_BYTES_MAX, PolicyKind};
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::check_name;
 use quorate_services_base::identity::rows::no_such_entity;
-use quorate_services_base::identity::rows::{EntityKind, ManagedPolicy, last_name};
+use quorate_services_base::identity::rows::{EntityKind, ManagedPolicy, PRESET_POLICY, last_name};
 use quorate_services_base::records::{Changes, Record};
 use serde_json::{Value, json};
 
@@ -30,10 +30,16 @@ pub(super) fn put_inline(
         EntityKind::Group => 5120,
         EntityKind::Role => 10240,
     };
+    // A preset alone can exceed a user's quota, so only the limit in bytes applies to it.
+    let counted = entity
+        .data
+        .inline
+        .iter()
+        .filter(|(name, _)| *name != PRESET_POLICY);
     let documents = || entity.data.inline.values();
     check_quota(
         "the size of all inline policies",
-        documents().map(|text| policy_size(text)).sum(),
+        counted.map(|(_, text)| policy_size(text)).sum(),
         max,
     )?;
     check_quota(

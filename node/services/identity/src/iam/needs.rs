@@ -29,7 +29,11 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
             .find(|one| one.word() == kind)
             .and_then(|kind| kind.get(cx.state, name));
         if let Some(entity) = entity {
-            return Need::new(action, entity.arn(cx.arn_scope)).tagged(Some(&entity.tags));
+            let need = Need::new(action, entity.arn(cx.arn_scope)).tagged(Some(&entity.tags));
+            return match entity.kind() {
+                EntityKind::Role => need.owned(cx.state, &entity.key),
+                EntityKind::User | EntityKind::Group => need,
+            };
         }
         if operation.resource.starts_with('{') {
             let policy = Record::<ManagedPolicy>::with_arn(cx.state, cx.arn_scope, text).ok();

@@ -2,9 +2,12 @@
 //! `--deployer` or `--cluster`.
 
 use quorate_aws::exception::Exception;
+use quorate_core::StateVersion;
+use quorate_core::ids::ClusterName;
 use quorate_services_base::clusters;
 use quorate_services_base::context::Context;
-use quorate_services_base::identity::rows::EntityKind;
+use quorate_services_base::identity::presets::{Access, scheduler_role, with_home, without_home};
+use quorate_services_base::identity::rows::{EntityKind, PRESET_POLICY};
 use quorate_services_base::records::Changes;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -19,17 +22,7 @@ pub struct Request {
     cluster: Option<String>,
 }
 
-/// The access levels. Each level includes the previous level.
-#[derive(Clone, Copy, PartialEq, PartialOrd, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum Access {
-    ReadOnly,
-    Deployer,
-    /// Everything in one cluster.
-    Cluster,
-}
-
-/// Creates the user. Also succeeds if the user already exists with exactly this policy.
+/// Creates the user. Also succeeds if the user already exists with exactly this preset, with or without a home cluster.
 pub fn create_user(
     cx: &Context<'_>,
     request: Request,
@@ -44,153 +37,66 @@ pub fn create_user(
             "The access \"cluster\" needs a cluster.",
         ));
     }
-    let document = policy(
+    let homeless = without_home(
         request.access,
-        cluster.map(|name| cx.arn_scope.cluster(&name)),
-    )
-    .to_string();
-    let inline = [(
-        quorate_services_base::identity::rows::PRESET_POLICY.to_owned(),
-        document,
-    )]
-    .into();
-    match EntityKind::User
+        cluster.as_ref().map(|name| cx.arn_scope.cluster(name)),
+    );
+    let home = cluster.filter(|_| cx.state.version() >= StateVersion::PROJECTS);
+    let document = home.as_ref().map_or_else(
+        || homeless.clone(),
+        |name| with_home(request.access, cx.arn_scope, name),
+    );
+    let response = json!({"userName": request.user_name});
+    if let Some(user) = EntityKind::User
         .get(cx.state, &request.user_name)
-        .map(|user| user.data)
+        .map(|it| it.data)
     {
-        Some(user)
-            if user.inline == inline && user.attached.is_empty() && user.groups.is_empty() => {}
-        Some(user) => {
-            return Err(Exception::invalid_parameter(format!(
-                "The user {} exists with other rights. Choose another name.",
-                user.name
-            )));
+        let has_preset = user
+            .inline
+            .get(PRESET_POLICY)
+            .is_some_and(|it| *it == document || *it == homeless);
+        if has_preset
+            && user.inline.len() == 1
+            && user.attached.is_empty()
+            && user.groups.is_empty()
+        {
+            return Ok(response);
         }
-        None => {
-            let mut user = entities::new(cx, EntityKind::User, &request.user_name, None)?;
-            user.data.inline = inline;
-            changes.put(&user);
-        }
+        return Err(Exception::invalid_parameter(format!(
+            "The user {} exists with other rights. Choose another name.",
+            user.name
+        )));
     }
-    Ok(json!({"userName": request.user_name}))
+    let mut user = entities::new(cx, EntityKind::User, &request.user_name, None)?;
+    user.data.inline.insert(PRESET_POLICY.to_owned(), document);
+    match &home {
+        Some(home) => changes.put_owned(&user, home),
+        None => changes.put(&user),
+    }
+    if let Some(home) = home.filter(|_| request.access == Access::Cluster) {
+        create_scheduler_role(cx, &home, changes)?;
+    }
+    Ok(response)
 }
 
-/// Read access to what is in a cluster.
-const CLUSTER_READS: &[&str] = &[
-    "ecs:Describe*",
-    "ecs:Get*",
-    "ecs:List*",
-    "quorate:Describe*",
-    "quorate:ListVolumes",
-    "quorate:ListEndpoints",
-    "quorate:ReadTaskLogs",
-    "quorate:WatchEvents",
-];
-
-/// Read access to what all clusters share.
-const GLOBAL_READS: &[&str] = &[
-    "ecs:ListClusters",
-    "ecs:ListTaskDefinition*",
-    "ecs:DescribeTaskDefinition",
-    "ecs:DescribeCapacityProviders",
-    "quorate:ListNodes",
-    "quorate:DescribeSettings",
-    "quorate:ValidateTaskDefinition",
-    "quorate:ReadPastState",
-];
-
-/// Read access to the services besides ECS, for a user who is not limited to one cluster.
-const OTHER_SERVICE_READS: &[&str] = &[
-    "ec2:Describe*",
-    "acm:DescribeCertificate",
-    "acm:GetCertificate",
-    "acm:List*",
-    "application-autoscaling:Describe*",
-    "application-autoscaling:List*",
-    "events:Describe*",
-    "events:List*",
-    "quorate:DescribeSchedules",
-    "quorate:DescribeManagedScaling",
-    "cloudwatch:Describe*",
-    "cloudwatch:Get*",
-    "cloudwatch:List*",
-    "logs:Describe*",
-    "logs:FilterLogEvents",
-    "logs:Get*",
-    "logs:List*",
-    "elasticloadbalancing:Describe*",
-    "quorate:DescribeLoadBalancing",
-    "ssm:Describe*",
-    "secretsmanager:DescribeSecret",
-    "secretsmanager:List*",
-    "scheduler:Get*",
-    "scheduler:List*",
-    "servicediscovery:DiscoverInstances",
-    "servicediscovery:Get*",
-    "servicediscovery:List*",
-];
-
-fn policy(access: Access, cluster_arn: Option<String>) -> Value {
-    let mut in_cluster = CLUSTER_READS.to_vec();
-    let mut global = GLOBAL_READS.to_vec();
-    let statement = |sid, effect, actions: Value, condition: Value| json!({"Sid": sid, "Effect": effect, "Action": actions, "Resource": "*", "Condition": condition});
-    let mut statements = Vec::new();
-    if cluster_arn.is_none() {
-        global.extend_from_slice(OTHER_SERVICE_READS);
+/// Creates the role of a cluster's schedules, unless it exists. It has the rights of the cluster's keys, so passing it gains nothing.
+fn create_scheduler_role(
+    cx: &Context<'_>,
+    cluster: &ClusterName,
+    changes: &mut Changes,
+) -> Result<(), Exception> {
+    let name = scheduler_role(cluster.as_str());
+    if EntityKind::Role.get(cx.state, &name).is_some() {
+        return Ok(());
     }
-    if access >= Access::Deployer {
-        in_cluster.extend([
-            "ecs:*Service",
-            "ecs:*ServiceDeployment",
-            "ecs:*TaskSet",
-            "ecs:RunTask",
-            "ecs:StartTask",
-            "ecs:StopTask",
-            "ecs:UpdateTaskProtection",
-            "ecs:*agResource",
-        ]);
-        global.push("ecs:RegisterTaskDefinition");
-        statements.push(statement(
-            "PassRoles",
-            "Allow",
-            json!("iam:PassRole"),
-            json!({"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}),
-        ));
-        // Other clusters may run the same definitions.
-        let mut on_definitions = vec!["ecs:ListTagsForResource"];
-        if cluster_arn.is_none() {
-            global.push("ecs:DeregisterTaskDefinition");
-            on_definitions.push("ecs:*agResource");
-        }
-        statements.push(json!({"Sid": "Definitions", "Effect": "Allow", "Action": on_definitions, "Resource": "arn:aws:ecs:*:*:task-definition/*"}));
-    }
-    match access {
-        Access::ReadOnly => {}
-        Access::Deployer => statements.push(statement(
-            "NoHostAccess",
-            "Deny",
-            json!("ecs:*"),
-            json!({"Null": {"quorate:HostAccess": "false"}}),
-        )),
-        Access::Cluster => {
-            in_cluster = vec![
-                "ecs:*",
-                "quorate:Describe*",
-                "quorate:*Volume*",
-                "quorate:ForwardPort",
-                "quorate:ReadTaskLogs",
-                "quorate:ListEndpoints",
-                "quorate:WatchEvents",
-            ];
-        }
-    }
-    let scope = cluster_arn.map_or_else(
-        || json!({}),
-        |arn| json!({"ArnEquals": {"ecs:cluster": arn}}),
+    let trust = json!({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "scheduler.amazonaws.com"}});
+    let mut role = entities::new(cx, EntityKind::Role, &name, None)?;
+    role.data.trust_policy =
+        Some(json!({"Version": "2012-10-17", "Statement": [trust]}).to_string());
+    role.data.inline.insert(
+        PRESET_POLICY.to_owned(),
+        with_home(Access::Cluster, cx.arn_scope, cluster),
     );
-    statements.extend([
-        statement("InCluster", "Allow", in_cluster.into(), scope),
-        statement("Global", "Allow", global.into(), json!({})),
-    ]);
-    json!({"Version": "2012-10-17", "Statement": statements})
+    changes.put_owned(&role, cluster);
+    Ok(())
 }

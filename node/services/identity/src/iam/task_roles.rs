@@ -8,14 +8,17 @@ use quorate_core::documents::definition::privileges::{Roles, role_key};
 use quorate_core::state::Task;
 use quorate_core::{ArnScope, Millis, State};
 use quorate_services_base::access::{Need, Rights, add_environment, denial_text};
+use quorate_services_base::context::Context;
+use quorate_services_base::identity::presets::PASSED_AS_KEY;
 use quorate_services_base::identity::rows::Entity;
 use quorate_services_base::keychain::Keychain;
+use quorate_services_base::ownership::{add_users, team_author};
 use quorate_services_base::records::Record;
 use serde_json::{Value, json};
 
 use crate::security::Settings;
 use crate::sts::Session;
-use crate::task_secrets;
+use crate::{secrets, ssm, task_secrets};
 
 const SERVICE_PRINCIPAL: &str = "ecs-tasks.amazonaws.com";
 /// The lifetime of a task's credentials, as in ECS. It bounds how long they work while the control plane is unreachable.
@@ -60,6 +63,9 @@ impl TaskRoles<'_> {
         let role = role.ok_or_else(|| {
             Exception::client("The task has no task role, or its role does not exist.")
         })?;
+        let need =
+            pass_role(self.state, self.arn_scope, &role.data.name).with_key(PASSED_AS_KEY, "task");
+        self.check_created_later(task, &need, role.data.created_at, false)?;
         let begun_by = format!("{TASK_PREFIX}{}", task.id);
         let mut session = Session::new(
             self.arn_scope,
@@ -112,7 +118,72 @@ impl TaskRoles<'_> {
         let needs = references
             .into_iter()
             .map(|reference| task_secrets::need(self.state, self.arn_scope, reference));
-        self.check_execution_role(task, needs)
+        let needs = Vec::from_iter(needs);
+        let has_role = self.has_execution_role(task);
+        for need in needs.iter().filter(|it| !it.is_absent) {
+            // A parameter may have taken the name of the secret for which the launch was authorized.
+            let created_at = secrets::rows::created_at(self.state, self.arn_scope, &need.resource);
+            if let Some(at) = created_at
+                .or_else(|| ssm::rows::created_at(self.state, self.arn_scope, &need.resource))
+            {
+                self.check_created_later(task, need, at, has_role)?;
+            }
+        }
+        self.check_execution_role(task, needs.into_iter())
+    }
+
+    /// Whether a task's `executionRoleArn` names a role that exists.
+    pub fn has_execution_role(&self, task: &Task) -> bool {
+        let role = roles_of(self.state, task).execution;
+        role.is_some_and(|it| self.state.table().get(&role_key(&it)).is_some())
+    }
+
+    /// Rejects a resource that was created after the task's launch was authorized, so that naming a resource early does not obtain
+    /// it. The resource is accepted if it is the cluster's own, or if the team that wrote the revision may use it. `is_left_to_role`
+    /// says that the execution role decides on a resource without an owner.
+    pub fn check_created_later(
+        &self,
+        task: &Task,
+        need: &Need,
+        created_at: Millis,
+        is_left_to_role: bool,
+    ) -> Result<(), Exception> {
+        let Some(definition) = self.state.definition(&task.definition) else {
+            return Ok(());
+        };
+        let is_standalone = task.service.is_none() && task.hook_of.is_none();
+        let authorized_at = if is_standalone {
+            task.created_at
+        } else {
+            definition.registered_at
+        };
+        if created_at <= authorized_at
+            || need
+                .owner()
+                .map_or(is_left_to_role, |it| it == task.cluster.as_str())
+        {
+            return Ok(());
+        }
+        let is_allowed =
+            team_author(self.state, definition).map_or(need.owner().is_none(), |author| {
+                self.check_rights(&Rights::of(self.state, self.arn_scope, &author), need)
+                    .is_ok()
+            });
+        is_allowed.then_some(()).ok_or_else(|| {
+            Exception::new(Kind::AccessDenied, format!(
+                "{} was created after the task definition {}, and does not belong to the cluster {}. Deploy a new revision with a key that may use it.",
+                need.resource, definition.id, task.cluster
+            ))
+        })
+    }
+
+    fn check_rights(&self, rights: &Rights, need: &Need) -> Result<(), String> {
+        let mut keys = rights.keys.clone();
+        add_environment(&mut keys, self.arn_scope, self.now);
+        keys.add("aws:SecureTransport", "true");
+        keys.add("aws:TokenIssueTime", time::timestamp(self.now).to_string());
+        keys.extend(&need.keys);
+        rights.check(need, &keys)
     }
 
     /// Rejects what the task's execution role may not do, if it has one.
@@ -130,12 +201,9 @@ impl TaskRoles<'_> {
             return Ok(());
         };
         let rights = Rights::of(self.state, self.arn_scope, &role);
+        let to_pass = pass_role(self.state, self.arn_scope, &role.data.name);
+        self.check_created_later(task, &to_pass, role.data.created_at, true)?;
         for need in needs {
-            let mut keys = rights.keys.clone();
-            add_environment(&mut keys, self.arn_scope, self.now);
-            keys.add("aws:SecureTransport", "true");
-            keys.add("aws:TokenIssueTime", time::timestamp(self.now).to_string());
-            keys.extend(&need.keys);
             let session = || {
                 arn::global(
                     self.arn_scope,
@@ -143,7 +211,7 @@ impl TaskRoles<'_> {
                     &format!("assumed-role/{}/{}", role.data.name, task.id),
                 )
             };
-            rights.check(&need, &keys).map_err(|why| {
+            self.check_rights(&rights, &need).map_err(|why| {
                 Exception::new(Kind::AccessDenied, denial_text(&session(), &need, &why))
             })?;
         }
@@ -213,7 +281,35 @@ pub fn pass_role_to(state: &State, arn_scope: &ArnScope, reference: &str, princi
         ),
     };
     need.keys.add("iam:PassedToService", principal);
+    need = need.owned(state, &role_key(reference));
+    // The wildcard stands for every role, and not for a new one.
+    need.is_absent &= reference != "*";
     need
+}
+
+/// `iam:PassRole` for each role of a task.
+pub fn pass_roles(cx: &Context<'_>, roles: &Roles) -> Vec<Need> {
+    let pass = |role: &str, purpose: &str| {
+        pass_role(cx.state, cx.arn_scope, role).with_key(PASSED_AS_KEY, purpose)
+    };
+    let task = roles.task.iter().map(|reference| {
+        let mut need = pass(reference, "task");
+        if let Some(role) = Record::<Entity>::at(cx.state, &role_key(reference)) {
+            // A team that named the role before it existed was never authorized for it.
+            add_users(cx, &mut need, |it| {
+                it.features()
+                    .roles
+                    .task
+                    .as_ref()
+                    .is_some_and(|named| role_key(named) == role.key)
+                    && (role.data.created_at < it.registered_at
+                        || team_author(cx.state, it).is_none())
+            });
+        }
+        need
+    });
+    task.chain(roles.execution.iter().map(|it| pass(it, "execution")))
+        .collect()
 }
 
 fn roles_of(state: &State, task: &Task) -> Roles {
@@ -226,7 +322,7 @@ fn roles_of(state: &State, task: &Task) -> Roles {
 }
 
 impl<'a> TaskRoles<'a> {
-    pub fn of(cx: &quorate_services_base::context::Context<'a>) -> Self {
+    pub fn of(cx: &Context<'a>) -> Self {
         Self {
             state: cx.state,
             arn_scope: cx.arn_scope,

@@ -3,6 +3,7 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::Millis;
+use quorate_services_base::access::Need;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Record, refuse_members};
 
@@ -50,7 +51,9 @@ pub(super) fn secrets(
                     .filter_map(Record::of),
             )
         };
+    let shows = quorate_services_base::ownership::list_filter(cx);
     let all = all
+        .filter(|secret| shows(&|| to_describe(cx, secret.id())))
         .filter(|secret| {
             secret.data.deleted_at.is_none() || request.include_planned_deletion == Some(true)
         })
@@ -76,6 +79,11 @@ pub(super) fn secrets(
         secret_list: entries.collect(),
         next_token: page.next_token,
     })
+}
+
+fn to_describe(cx: &Context<'_>, name: &str) -> Need {
+    let action = "secretsmanager:DescribeSecret".to_owned();
+    super::need(cx.state, cx.arn_scope, action, name)
 }
 
 fn words(text: &str) -> impl Iterator<Item = String> {

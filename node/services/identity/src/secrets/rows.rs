@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_aws::exception::{Exception, Kind};
+use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, Millis, State};
 use quorate_services_base::access::{Need, each_named};
 use quorate_services_base::context::Context;
@@ -145,8 +146,11 @@ pub(super) fn needs(
     operation: &Operation,
     input: &Map<String, Value>,
 ) -> Vec<Need> {
+    if operation.name == "ListSecrets" {
+        return vec![Need::new(operation.action(), "*").of_filtered_list()];
+    }
     each_named(operation, input, "*", |action, id| match operation.name {
-        "CreateSecret" => missing(cx.arn_scope, action, id),
+        "CreateSecret" => missing(cx.state, cx.arn_scope, action, id),
         _ => need(cx.state, cx.arn_scope, action, id),
     })
 }
@@ -154,17 +158,28 @@ pub(super) fn needs(
 /// `action` on the secret with this name or ARN.
 pub(crate) fn need(state: &State, arn_scope: &ArnScope, action: String, id: &str) -> Need {
     match Record::<Secret>::find(state, arn_scope, id) {
-        Ok(secret) => {
-            Need::new(action, secret.arn(arn_scope).unwrap_or_default()).tagged(Some(&secret.tags))
-        }
+        Ok(secret) => Need::new(action, secret.arn(arn_scope).unwrap_or_default())
+            .tagged(Some(&secret.tags))
+            .owned(state, &secret.key),
         Err(_) if id.starts_with("arn:") => Need::new(action, id),
-        Err(_) => missing(arn_scope, action, id),
+        Err(_) => missing(state, arn_scope, action, id),
     }
 }
 
 /// The permission for a secret that does not exist, and so has no ARN suffix yet. Policies match the suffix with `-*` or `-??????`.
-fn missing(arn_scope: &ArnScope, action: String, name: &str) -> Need {
+fn missing(state: &State, arn_scope: &ArnScope, action: String, name: &str) -> Need {
     Need::new(action, format!("{}{name}-XXXXXX", arn_prefix(arn_scope)))
+        .owned(state, &RowKey::new(Secret::KIND, name))
+}
+
+/// When the secret with this ARN was created.
+pub(crate) fn created_at(state: &State, arn_scope: &ArnScope, arn: &str) -> Option<Millis> {
+    Some(
+        Record::<Secret>::find(state, arn_scope, arn)
+            .ok()?
+            .data
+            .created_at,
+    )
 }
 
 fn arn_prefix(arn_scope: &ArnScope) -> String {

@@ -191,6 +191,17 @@ pub(crate) fn exists(state: &State, arn_scope: &ArnScope, reference: &str) -> bo
     Record::<StoredParameter>::find(state, arn_scope, split_selector(reference).0).is_ok()
 }
 
+/// When a parameter was created. If its first version is no longer kept, this is the time of its last change.
+pub(crate) fn created_at(state: &State, arn_scope: &ArnScope, arn: &str) -> Option<Millis> {
+    let found = Record::<StoredParameter>::find(state, arn_scope, arn).ok()?;
+    let first = found.version(state, 1);
+    Some(
+        first
+            .map_or(found.data.details, |it| it.details)
+            .modified_at,
+    )
+}
+
 fn id_in<'a>(arn_scope: &ArnScope, name: &'a str) -> &'a str {
     name.strip_prefix(&arn_prefix(arn_scope))
         .unwrap_or(id_of(name.trim()))

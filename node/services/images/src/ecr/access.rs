@@ -1,9 +1,11 @@
 //! Authorizes access to repositories, for ECR's actions and for the image pulls of tasks.
 
 use quorate_aws::arn;
-use quorate_aws::exception::Exception;
+use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::policy::{Policy, PolicyKind};
+use quorate_core::ids::ClusterName;
 use quorate_core::state::Task;
+use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, Millis, State};
 use quorate_services_base::access::{Need, Subject, each_named};
 use quorate_services_base::context::Context;
@@ -14,11 +16,15 @@ use quorate_services_identity::iam::task_roles::TaskRoles;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::names::{ImageName, is_known_host};
+use super::names::{ImageName, is_known_host, is_repository_name};
 use super::rows::{self, Repository};
 
 /// The actions of a pull.
 pub const PULL: [&str; 2] = ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"];
+/// The start of the names of the repositories that hold uploaded files instead of images.
+pub const UPLOADS_PREFIX: &str = "compose-files/";
+/// The action that takes the place of [`PULL`] for uploaded files.
+pub const READ_UPLOAD: &str = "quorate:ReadUploadedData";
 const SEALED_AS: &str = "image pull";
 /// The lifetime of a pull grant. Each layer's download must begin within this time.
 const PULL_MS: u64 = 6 * 3_600_000;
@@ -32,12 +38,20 @@ pub fn repository_arn(arn_scope: &ArnScope, name: &str) -> String {
 /// An action on a repository, which need not exist.
 #[must_use]
 pub fn need(state: &State, arn_scope: &ArnScope, action: &str, name: &str) -> Need {
-    let found = Record::<Repository>::get(state, name);
-    let policy = found.as_ref().and_then(|it| it.data.policy.as_ref());
+    let key = RowKey::new(Repository::KIND, name);
+    let found = Record::<Repository>::at(state, &key);
+    let reads_upload = name.starts_with(UPLOADS_PREFIX) && PULL.contains(&action);
+    let action = if reads_upload { READ_UPLOAD } else { action };
+    let policy = found
+        .as_ref()
+        .and_then(|it| it.data.policy.as_ref())
+        .filter(|_| !reads_upload);
     Need {
         resource_policy: policy.and_then(|text| Policy::parse(text, PolicyKind::Resource).ok()),
+        is_absent: is_repository_name(name) && state.table().get(&key).is_none(),
         ..Need::new(action, repository_arn(arn_scope, name))
             .tagged(found.as_ref().map(|it| &it.tags))
+            .owned(state, &key)
     }
 }
 
@@ -58,7 +72,10 @@ pub(super) fn needs(
             text.strip_prefix(&prefix).unwrap_or(text),
         );
         need.resource_policy.take_if(|_| is_exempt);
-        need
+        match (operation.name, text) {
+            ("DescribeRepositories", "*") => need.of_filtered_list(),
+            _ => need,
+        }
     })
 }
 
@@ -72,6 +89,22 @@ pub fn needs_to_pull(state: &State, arn_scope: &ArnScope, image: &str) -> Vec<Ne
     name.iter()
         .flat_map(|name| PULL.map(|action| need(state, arn_scope, action, name.repository)))
         .collect()
+}
+
+/// Rejects a task's pull of files that another cluster uploaded. No policy can allow it.
+pub fn check_upload_owner(need: &Need, cluster: &ClusterName) -> Result<(), Exception> {
+    match need.owner() {
+        Some(owner) if need.action == READ_UPLOAD && owner != cluster.as_str() => {
+            Err(Exception::new(
+                Kind::AccessDenied,
+                format!(
+                    "The files in {} belong to the cluster {owner}, so a task in the cluster {cluster} cannot use them.",
+                    need.resource
+                ),
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Lets an agent read one repository by digest.
@@ -109,7 +142,17 @@ impl PullGrant {
         let name = ImageName::in_registry(state, arn_scope, image).ok_or_else(|| {
             Exception::client("The image's repository or registry alias was deleted")
         })?;
-        roles.check_execution_role(task, needs_to_pull(state, arn_scope, image).into_iter())?;
+        let mut needs = needs_to_pull(state, arn_scope, image);
+        let repository = Record::<Repository>::get(state, name.repository);
+        let exists = repository.is_some();
+        if let Some((need, repository)) = needs.first().zip(repository) {
+            check_upload_owner(need, &task.cluster)?;
+            let is_left_to_role = need.action != READ_UPLOAD && roles.has_execution_role(task);
+            roles.check_created_later(task, need, repository.data.created_at, is_left_to_role)?;
+        }
+        // The launch was authorized for uploaded files, whatever the role allows.
+        needs.retain(|it| it.action != READ_UPLOAD);
+        roles.check_execution_role(task, needs.into_iter())?;
         let revision = task
             .service
             .as_ref()
@@ -120,7 +163,7 @@ impl PullGrant {
             Some(image) => image.key.part,
             // The registry lacks this digest, but the machine may still have the image.
             None if reference.contains(':') => reference.to_owned(),
-            None if Record::<Repository>::get(state, name.repository).is_none() => {
+            None if !exists => {
                 return Err(rows::no_repository(name.repository, &arn_scope.account));
             }
             None => {

@@ -9,7 +9,7 @@ use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::error;
 use serde_json::{Map, Value};
 
-use super::access::repository_arn;
+use super::access::{need, repository_arn};
 use super::names::{amazon_host, is_repository_name};
 use super::rows::{self, Encryption, Image, Layer, Repository, Tag};
 use super::types::{
@@ -82,9 +82,11 @@ pub(super) fn describe(
             next_token: None,
         });
     }
+    let shows = quorate_services_base::ownership::list_filter(cx);
+    let to_describe = |name: &str| need(cx.state, cx.arn_scope, "ecr:DescribeRepositories", name);
     let page = paging.clamped().page(
         Order::Ascending,
-        Record::<Repository>::list(cx.state, ""),
+        Record::<Repository>::list(cx.state, "").filter(|it| shows(&|| to_describe(it.id()))),
         |it| it.id().to_owned(),
     )?;
     Ok(DescribeRepositoriesResponse {

@@ -6,6 +6,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::ids::ClusterName;
 use quorate_core::{Millis, State};
 use quorate_responses::admin;
+use quorate_services_base::access::{check, on_cluster};
 use quorate_services_base::condition::span;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::Record;
@@ -14,7 +15,7 @@ use serde::Deserialize;
 
 use super::condition::{condition, is_unrestored};
 use super::ownership::identity;
-use super::policy::Policy;
+use super::policy::{Policy, Settings};
 use super::repository::is_missing;
 use super::rows::{Backup, Job, Step, Volume};
 use super::start::not_found;
@@ -126,6 +127,28 @@ pub fn backups(cx: &Context<'_>, request: Request) -> Result<admin::VolumeBackup
     })
 }
 
+/// A command may contain a password, so only a caller who may configure backups sees it.
+fn shown_settings(cx: &Context<'_>, cluster: &ClusterName, policy: &Policy) -> Settings {
+    let cx = Context {
+        state: cx.present.unwrap_or(cx.state),
+        ..*cx
+    };
+    let mut settings = policy.shown();
+    if check(
+        &cx,
+        on_cluster(&cx, "quorate:ConfigureVolumeBackups", cluster),
+    )
+    .is_err()
+    {
+        for (key, value) in &mut settings {
+            if matches!(key.as_str(), "before" | "after") && !value.is_empty() {
+                "(hidden)".clone_into(value);
+            }
+        }
+    }
+    settings
+}
+
 fn shown(
     cx: &Context<'_>,
     (cluster, users): (&ClusterName, &Users<'_>),
@@ -174,7 +197,10 @@ fn shown(
         companions: users.group(&name).split_off(1),
         status: condition.status.to_owned(),
         detail: condition.detail,
-        settings: policy.as_ref().map(Policy::shown).unwrap_or_default(),
+        settings: policy
+            .as_ref()
+            .map(|it| shown_settings(cx, cluster, it))
+            .unwrap_or_default(),
         next_backup_at: holder
             .and(policy)
             .and_then(|it| it.due_at(volume, cx.wall))

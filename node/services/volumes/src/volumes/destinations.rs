@@ -270,3 +270,18 @@ pub fn describe(cx: &Context<'_>, _: Empty) -> Result<admin::BackupDestinationLi
             .collect(),
     })
 }
+
+/// Refuses a destination that was assigned to another cluster.
+pub(super) fn check_owner(
+    state: &State,
+    name: &str,
+    cluster: &quorate_core::ids::ClusterName,
+) -> Result<(), Exception> {
+    let owner = Record::<Destination>::get(state, name).and_then(|it| state.table().owner(&it.key));
+    match owner.filter(|it| *it != cluster) {
+        Some(owner) => Err(Exception::invalid_parameter(format!(
+            "The destination {name} belongs to the cluster {owner}. Choose another destination."
+        ))),
+        None => Ok(()),
+    }
+}

@@ -226,6 +226,7 @@ pub fn configure(
     for (at, row) in rows.iter_mut().enumerate() {
         let policy = super::users::combined_policy(&members[at], &members)?;
         super::destinations::find(cx.state, &policy.destination)?;
+        super::destinations::check_owner(cx.state, &policy.destination, cluster)?;
         row.data.verify_failure.take_if(|_| request.acknowledge);
         row.data.seen_policy = Some(policy);
         changes.put(row);

@@ -378,6 +378,7 @@ impl Order {
         row.follow(users, name, cx.wall);
         row.pin_manual_backups(cx.state);
         volume.policy = users.policy(name, row)?;
+        destinations::check_owner(cx.state, &volume.policy.destination, cluster)?;
         destinations::check_writable(cx.state, &volume.policy.destination).map_err(refused)?;
         volume.repository =
             row.position_of(&row.own_repository(&identity(cx.state), &volume.policy.destination));

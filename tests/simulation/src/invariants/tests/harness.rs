@@ -179,6 +179,7 @@ impl Harness {
             spec: Arc::new(DefinitionSpec::default()),
             tags: vec![tag],
             registered_by: "arn:aws:iam::000000000000:user/test".into(),
+            owner: None,
         };
         let Ok(Reply::Definition(id)) = self.apply(command) else {
             unreachable!("registering is never refused")

@@ -1,0 +1,106 @@
+//! The permissions for what a task definition refers to: its family, secrets, images, uploaded files and log groups.
+//!
+//! An execution role takes the caller's place for secrets and images, and is checked when the task starts. It does not take that
+//! place for uploaded files, or for what a caller with a home cluster would get from another cluster.
+
+use quorate_aws::arn;
+use quorate_aws::exception::Exception;
+use quorate_core::monitoring::LOG_GROUP;
+use quorate_core::state::TaskDefinition;
+use quorate_core::table::RowKey;
+use quorate_services_base::access::Need;
+use quorate_services_base::context::Context;
+use quorate_services_base::ownership::{
+    clusters_using, deployed, home_cluster, in_family, is_foreign,
+};
+use quorate_services_identity::task_secrets::needs_at_launch;
+use quorate_services_images::ecr::access::{
+    READ_UPLOAD, UPLOADS_PREFIX, check_upload_owner, needs_to_pull,
+};
+
+use super::Launch;
+
+fn secrets_of(cx: &Context<'_>, definition: &TaskDefinition) -> Vec<Need> {
+    let containers = definition.features().containers.iter();
+    containers
+        .flat_map(|it| &it.secrets)
+        .flat_map(|it| needs_at_launch(cx.state, cx.arn_scope, it))
+        .collect()
+}
+
+impl Launch<'_> {
+    pub(super) fn secrets(&self, cx: &Context<'_>) -> Vec<Need> {
+        let mut needs = secrets_of(cx, self.definition);
+        if needs.is_empty() || self.execution_role(cx).is_none() {
+            return needs;
+        }
+        if home_cluster(cx).is_none() {
+            return Vec::new();
+        }
+        // The resolved secrets of all services, each with whether a service of this cluster uses it.
+        let mut used = std::collections::BTreeMap::new();
+        if needs.iter().any(|it| it.owner().is_none()) {
+            for (cluster, definition) in deployed(cx.state) {
+                for need in secrets_of(cx, definition) {
+                    *used.entry(need.resource).or_insert(false) |= cluster == self.cluster;
+                }
+            }
+        }
+        needs.retain(|it| {
+            is_foreign(cx, it) || it.owner().is_none() && used.get(&it.resource) == Some(&false)
+        });
+        needs
+    }
+
+    pub(super) fn images(&self, cx: &Context<'_>) -> Vec<Need> {
+        let of_image = |image: &String| {
+            let needs = needs_to_pull(cx.state, cx.arn_scope, image);
+            let is_needed = needs
+                .first()
+                .is_some_and(|need| match need.action.as_str() {
+                    READ_UPLOAD => !self.has_upload(cx, image, need),
+                    _ => is_foreign(cx, need) || self.execution_role(cx).is_none(),
+                });
+            if is_needed { needs } else { Vec::new() }
+        };
+        self.definition.spec.images().flat_map(of_image).collect()
+    }
+
+    /// Whether uploaded files are the cluster's own. Files without an owner are, if one of its services has them. A plan names
+    /// files before they are uploaded, and those are checked when the task starts.
+    fn has_upload(&self, cx: &Context<'_>, image: &String, need: &Need) -> bool {
+        match need.owner() {
+            Some(owner) => owner == self.cluster.as_str(),
+            None if need.is_absent => home_cluster(cx).as_ref() == Some(self.cluster),
+            None => clusters_using(cx.state, |it| it.spec.seed_images.contains(image))
+                .contains(self.cluster),
+        }
+    }
+
+    pub(super) fn check_uploads(&self, cx: &Context<'_>) -> Result<(), Exception> {
+        let images = self.definition.spec.images();
+        images
+            .filter(|it| it.contains(UPLOADS_PREFIX))
+            .flat_map(|it| needs_to_pull(cx.state, cx.arn_scope, it))
+            .try_for_each(|need| check_upload_owner(&need, self.cluster))
+    }
+
+    /// Running a revision reveals its content, and writes to its log groups.
+    pub(super) fn foreign_family_and_logs(&self, cx: &Context<'_>) -> Vec<Need> {
+        let id = &self.definition.id;
+        let to_read = Need::new("ecs:DescribeTaskDefinition", cx.arn_scope.definition(id));
+        let containers = self.definition.features().containers.iter();
+        let logs = containers.filter_map(|it| it.awslogs.as_ref()).map(|log| {
+            let streams = arn::regional(
+                cx.arn_scope,
+                "logs",
+                &format!("log-group:{}:log-stream:*", log.group),
+            );
+            Need::new("logs:PutLogEvents", streams)
+                .owned(cx.state, &RowKey::new(LOG_GROUP, &log.group))
+        });
+        logs.chain([in_family(cx.state, &id.family, to_read)])
+            .filter(|it| is_foreign(cx, it))
+            .collect()
+    }
+}
