@@ -15,6 +15,8 @@ mod assets;
 mod context;
 mod pages;
 mod routes;
+#[cfg(test)]
+mod tests;
 mod ui;
 mod url;
 

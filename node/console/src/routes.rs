@@ -11,7 +11,7 @@ use crate::api::{ApiError, Result, quorate};
 use crate::context::Context;
 use crate::pages::{
     access, alarms, balancers, control_plane, definitions, history, images, instances, logs,
-    overview, placement, schedules, secrets, service, services, task, tasks, volumes,
+    overview, placement, projects, schedules, secrets, service, services, task, tasks, volumes,
 };
 use crate::ui::layout::{self, Page};
 use crate::{Reply, Request};
@@ -77,6 +77,8 @@ fn route(cx: &Context) -> BoxFuture<'_, Result<Outcome>> {
     let page = match path[..] {
         _ if cx.request.form.is_some() => no_such_page(),
         [] => overview::page(cx).boxed(),
+        ["projects"] => projects::page(cx).boxed(),
+        ["projects", name] => projects::detail(cx, name).boxed(),
         ["services"] => services::page(cx).boxed(),
         ["services", name] => service::page(cx, name, "").boxed(),
         ["services", name, tab] => service::page(cx, name, tab).boxed(),
@@ -97,6 +99,7 @@ fn route(cx: &Context) -> BoxFuture<'_, Result<Outcome>> {
         ["alarms", "alarm"] => alarms::detail(cx).boxed(),
         ["volumes"] => volumes::page(cx).boxed(),
         ["volumes", name] => volumes::detail(cx, name).boxed(),
+        ["volumes", _, "jobs", id] => volumes::job(cx, id).boxed(),
         ["images"] => images::page(cx).boxed(),
         ["images", "repository"] => images::detail(cx).boxed(),
         ["secrets"] => secrets::page(cx).boxed(),

@@ -110,6 +110,10 @@ pub mod ecs {
         pub mount_points: Vec<MountPoint>,
         #[serde(rename = "dockerLabels")]
         pub docker_labels: std::collections::BTreeMap<String, String>,
+        pub environment: Vec<KeyValuePair>,
+        #[serde(rename = "environmentFiles")]
+        pub environment_files: Vec<EnvironmentFile>,
+        pub secrets: Vec<Secret>,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]
@@ -274,6 +278,7 @@ pub mod ecs {
     #[serde(default)]
     pub struct DockerVolumeConfiguration {
         pub labels: std::collections::BTreeMap<String, String>,
+        pub scope: String,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]
@@ -283,6 +288,19 @@ pub mod ecs {
         pub service_arn: String,
         #[serde(rename = "activeConfigurations")]
         pub active_configurations: Vec<ExpressGatewayServiceConfiguration>,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
+    pub struct EFSVolumeConfiguration {
+        #[serde(rename = "fileSystemId")]
+        pub file_system_id: String,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
+    pub struct EnvironmentFile {
+        pub value: String,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]
@@ -338,6 +356,13 @@ pub mod ecs {
 
     #[derive(Clone, Default, serde::Deserialize)]
     #[serde(default)]
+    pub struct KeyValuePair {
+        pub name: String,
+        pub value: String,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
     pub struct ListClustersResponse {
         #[serde(rename = "clusterArns")]
         pub cluster_arns: Vec<String>,
@@ -379,6 +404,8 @@ pub mod ecs {
         pub source_volume: String,
         #[serde(rename = "containerPath")]
         pub container_path: String,
+        #[serde(rename = "readOnly")]
+        pub read_only: bool,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]
@@ -450,6 +477,21 @@ pub mod ecs {
     #[serde(default)]
     pub struct Rollback {
         pub reason: Option<String>,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
+    pub struct S3FilesVolumeConfiguration {
+        #[serde(rename = "fileSystemArn")]
+        pub file_system_arn: String,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
+    pub struct Secret {
+        pub name: String,
+        #[serde(rename = "valueFrom")]
+        pub value_from: String,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]
@@ -679,6 +721,10 @@ pub mod ecs {
         #[serde(rename = "dockerVolumeConfiguration")]
         pub docker_volume_configuration: DockerVolumeConfiguration,
         pub host: HostVolumeProperties,
+        #[serde(rename = "efsVolumeConfiguration")]
+        pub efs_volume_configuration: Option<EFSVolumeConfiguration>,
+        #[serde(rename = "s3filesVolumeConfiguration")]
+        pub s3files_volume_configuration: Option<S3FilesVolumeConfiguration>,
     }
 }
 

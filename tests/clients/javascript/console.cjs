@@ -4,7 +4,7 @@
 const assert = require("node:assert/strict");
 const { execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");
-const { existsSync, readFileSync, readdirSync, mkdtempSync, rmSync } = require("node:fs");
+const { existsSync, readFileSync, readdirSync, mkdtempSync, rmSync, writeFileSync } = require("node:fs");
 const { tmpdir } = require("node:os");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { AxeBuilder } = require("@axe-core/playwright");
@@ -276,6 +276,104 @@ async function schedulesAndAlarms(page) {
   await inspect(page, "task-out-of-memory");
 }
 
+/** Deploys the project `shop` with a key. At each start, its service adds `word` to its volumes and prints the words so far. */
+function deployShop(key, word, volumes) {
+  const files = volumes.map((name) => `/${name}/words`).join(" ");
+  const db = {
+    image, network_mode: "none", mem_limit: "32m", environment: { WORD: word, MOTD: MARKUP }, secrets: ["password"], volumes: volumes.map((name) => `${name}:/${name}`),
+    command: ["sh", "-c", `trap exit TERM; echo $$WORD | tee -a ${files}; echo words: $$(cat /data/words).; sleep 9999 & wait`],
+  };
+  const file = { name: "shop", services: { db }, volumes: Object.fromEntries(volumes.map((name) => [name, {}])), secrets: { password: { environment: "PASSWORD" } } };
+  writeFileSync(`${data}/compose.yaml`, JSON.stringify(file));
+  quorate(["up", "-f", `${data}/compose.yaml`], "", { AWS_ACCESS_KEY_ID: key.accessKeyId, AWS_SECRET_ACCESS_KEY: key.secretAccessKey, PASSWORD: "hunter2" });
+}
+
+async function seeWords(page, words) {
+  await visit(page, "services/shop-db/logs");
+  await see(page, `words: ${words}.`, ".logs");
+  await see(page, "Healthy", ".heading");
+}
+
+async function backUpAndRestore(page, key) {
+  await visit(page, "projects/shop");
+  await follow(page, "db");
+  await see(page, image, ".facts");
+  await inspect(page, "service-of-project");
+  await follow(page, "Configuration");
+  await see(page, MARKUP);
+  await see(page, "compose/shop/");
+  assert(!(await page.content()).includes("hunter2"));
+  await inspect(page, "service-configuration");
+  await follow(page, "shop_data");
+  await follow(page, "Back up");
+  await inspect(page, "volume-back-up");
+  await press(page, "Back up");
+  await see(page, "Completed", ".heading");
+  const backup = page.url().split("/").pop();
+
+  await visit(page, "services/shop-db");
+  await follow(page, "Restart");
+  await inspect(page, "restart");
+  await press(page, "Restart");
+  await see(page, "The service is restarting.", "body");
+  await seeWords(page, "one one");
+  deployShop(key, "two", ["data"]);
+
+  await visit(page, "volumes");
+  await inspect(page, "volumes");
+  await follow(page, "shop_data");
+  await see(page, /^mi-/, ".facts");
+  await inspect(page, "volume");
+  await follow(page, "Restore");
+  await page.locator("main select").selectOption(backup);
+  await page.getByLabel("Replace the current data").check();
+  await see(page, `quorate volume restore shop_data --backup ${backup}`);
+  await inspect(page, "volume-restore");
+  await press(page, "Restore");
+  await see(page, "Completed", ".heading");
+  await inspect(page, "volume-job");
+  await seeWords(page, "one two");
+}
+
+/** The rollback is a risk, because it takes a volume with data away from the service. */
+async function rollBackProject(page, key) {
+  deployShop(key, "three", ["data", "uploads"]);
+  await visit(page, "services/shop-db");
+  await follow(page, "shop");
+  await follow(page, "Roll back");
+  await see(page, "version 2", "main form");
+  await follow(page, "1");
+  await see(page, "version 1", "main form");
+  await see(page, "shop_uploads", ".notice.bad");
+  await see(page, "WORD", "tbody");
+  await page.getByLabel("I accept the risks").check();
+  await see(page, "--accept-risks", "#command");
+  await inspect(page, "project-roll-back");
+  await press(page, "Roll back");
+  await see(page, "Rollback to version 1");
+  await see(page, "Applied", ".heading");
+  await inspect(page, "project");
+  await follow(page, "Projects");
+  await see(page, "All projects");
+  await inspect(page, "projects");
+  await seeWords(page, "one two three one");
+}
+
+/** Operates a project with a key that is limited to its cluster, and then signs in as the administrator again. */
+async function projects(page) {
+  const key = json("key", "create", "team", "--cluster", "default").accessKey;
+  await visit(page, "sign-in");
+  await signIn(page, key.accessKeyId, key.secretAccessKey);
+  await see(page, "team", ".account");
+  await visit(page, "projects");
+  await see(page, "quorate up");
+  deployShop(key, "one", ["data"]);
+  await backUpAndRestore(page, key);
+  await rollBackProject(page, key);
+  await page.goto(quorate(["console"]).trim());
+  await see(page, "Overview", "h1");
+}
+
 async function listsAndHistory(page, beforeDeployment) {
   await visit(page, "definitions/web");
   await page.locator("th a").click();
@@ -336,7 +434,8 @@ async function guards(browser, viewerKey, report) {
   await signIn(page, viewerKey.accessKeyId, viewerKey.secretAccessKey);
   await see(page, "web", "h1");
   const csrf = await page.locator("main").getAttribute("data-csrf");
-  for (const path of ["services/web", "services", "tasks", "instances", "definitions", "definitions/web/1", "control-plane"]) {
+  const ofProject = ["projects", "projects/shop", "services/shop-db/configuration", "volumes", "volumes/shop_data"];
+  for (const path of ["services/web", "services", "tasks", "instances", "definitions", "definitions/web/1", "control-plane", ...ofProject]) {
     assert.equal((await visit(page, path)).status(), 200, path);
     assert.deepEqual(await page.locator(".actions a").allTextContents(), [], path);
   }
@@ -352,6 +451,10 @@ async function guards(browser, viewerKey, report) {
   };
   await refused("not authorized to perform: ecs:UpdateService", "services/web/scale");
   await refused("not authorized to perform: ecs:UpdateService", "services/web/scale", { csrf, count: 9 });
+  for (const path of ["projects/shop/roll-back", "services/shop-db/restart", "volumes/shop_data/back-up", "volumes/shop_data/restore"]) {
+    await refused("not authorized to perform", path);
+  }
+  for (const path of ["projects/gone", "volumes/gone", "volumes/shop_data/jobs/gone"]) assert.equal((await send(path)).status, 404, path);
   await refused("belongs to another session", "services/web/scale", { csrf: "", count: 9 });
   await refused("another origin", "services/web/scale", { csrf, count: 9 }, { origin: origins[1] });
   await refused("another origin", "services", undefined, { "sec-fetch-site": "same-site", "sec-fetch-dest": "iframe" });
@@ -432,6 +535,8 @@ async function main() {
     await listsAndHistory(page, created);
     await launchAndEnter(page);
     await schedulesAndAlarms(page);
+    step("projects and volumes");
+    await projects(page);
     await guards(browser, viewerKey, report);
     // A live update gets 503 during an election, which a busy machine can cause, and the next one replaces it.
     assert.deepEqual([...errors.filter((text) => !text.includes("status of 503")), ...findings], []);

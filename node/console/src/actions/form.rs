@@ -176,3 +176,13 @@ pub(super) fn select_field(
 pub(super) fn hidden_field(name: &str, value: &str) -> Markup {
     html! { input type="hidden" name=(name) value=(value); }
 }
+
+/// A box that the user must tick. It is empty whenever the form is shown, because what it confirms may have changed.
+pub(super) fn confirmation_field(label: &str) -> Markup {
+    html! { label.confirmation { input type="checkbox" name="confirmed" value="yes" required; span { (label) } } }
+}
+
+/// Whether the user ticked the form's [`confirmation_field`].
+pub(super) fn is_confirmed(cx: &Context) -> bool {
+    value(cx, "confirmed", "") == "yes"
+}

@@ -6,9 +6,11 @@ mod form;
 pub(crate) mod instance;
 pub(crate) mod join;
 pub(crate) mod launch;
+pub(crate) mod project;
 pub(crate) mod schedule;
 pub(crate) mod service;
 pub(crate) mod task;
+pub(crate) mod volume;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -43,6 +45,10 @@ pub(crate) fn find<'a>(
         ["run-task"] => launch::run_task(cx).boxed(),
         ["edit-definition"] => editor::edit(cx).boxed(),
         ["join"] => join::create_token(cx).boxed(),
+        ["projects", name, "roll-back"] => project::roll_back(cx, name).boxed(),
+        ["volumes", name, "back-up"] => volume::back_up(cx, name).boxed(),
+        ["volumes", name, "restore"] => volume::restore(cx, name).boxed(),
+        ["services", name, "restart"] => service::restart(cx, name).boxed(),
         ["services", name, "scale"] => service::scale(cx, name).boxed(),
         ["services", name, "deploy"] => service::deploy(cx, name).boxed(),
         ["services", name, "roll-back"] => service::roll_back(cx, name).boxed(),

@@ -1,4 +1,4 @@
-//! Actions on a service: scale, deploy an image, roll back, continue and delete.
+//! Actions on a service: scale, restart, deploy an image, roll back, continue and delete.
 
 use maud::{Markup, html};
 use quorate_presentation::short;
@@ -22,6 +22,10 @@ fn update(cx: &Context, name: &str, member: &str, value: impl Into<Value>) -> Ap
         "UpdateService",
         json!({"cluster": cx.cluster, "service": name, member: value.into()}),
     )
+}
+
+fn restart_call(cx: &Context, name: &str) -> ApiCall {
+    update(cx, name, "forceNewDeployment", true)
 }
 
 fn stop_call(deployment: &str) -> ApiCall {
@@ -101,6 +105,9 @@ pub(crate) async fn offered(
             .await;
     let may_scale = service.scheduling_strategy != "DAEMON"
         && cx.may(&update(cx, name, "desiredCount", 1)).await;
+    let may_restart = service.deployment_controller.r#type == "ECS"
+        && service.desired_count > 0
+        && cx.may(&restart_call(cx, name)).await;
     let may_continue =
         newest.is_some_and(|one| one.pause().is_some()) && cx.may(&continue_call(&arn, "")).await;
     let may_roll_back = match newest {
@@ -114,6 +121,7 @@ pub(crate) async fn offered(
     html! {
         (button(may_delete, url("delete"), "Delete"))
         (button(may_scale, url("scale"), "Scale"))
+        (button(may_restart, url("restart"), "Restart"))
         (button(may_roll_back, url("roll-back"), "Roll back"))
         @if may_continue { (button(may_deploy, url("deploy"), "Deploy")) (primary_button(true, url("continue"), "Continue")) }
         @else { (primary_button(may_deploy, url("deploy"), "Deploy")) }
@@ -133,6 +141,26 @@ pub(super) async fn scale(cx: &Context, name: &str) -> Result<Outcome> {
         &[("--desired-count", typed)],
     ));
     form.send(cx, update(cx, name, "desiredCount", desired), "scale")
+        .await
+}
+
+pub(super) async fn restart(cx: &Context, name: &str) -> Result<Outcome> {
+    let service = describe(cx, name).await?;
+    let fields = html! { p {
+        "This replaces the service's tasks with new tasks of " strong { (short(&service.task_definition)) } ". "
+        "Files outside persistent volumes are lost. A service with a sticky volume is unavailable until its new task has started."
+    } };
+    let command = [
+        "quorate",
+        "service",
+        "update",
+        name,
+        "--force-new-deployment",
+    ];
+    form(cx, name, "Restart")
+        .fields(fields)
+        .command(shell(&cx.cluster, &command, &[]))
+        .send(cx, restart_call(cx, name), "restart")
         .await
 }
 

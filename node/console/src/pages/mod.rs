@@ -12,6 +12,7 @@ pub(crate) mod instances;
 pub(crate) mod logs;
 pub(crate) mod overview;
 pub(crate) mod placement;
+pub(crate) mod projects;
 pub(crate) mod schedules;
 pub(crate) mod secrets;
 pub(crate) mod service;

@@ -94,6 +94,7 @@ fn link(cx: &Context, item: &admin::AttentionItem) -> Option<String> {
         )
     };
     match item.kind.as_str() {
+        "project" => in_cluster("projects"),
         "service" => in_cluster("services"),
         "instance" => in_cluster("instances"),
         "fleet" => Some(cx.link(&["instances"])),

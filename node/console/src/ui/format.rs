@@ -23,6 +23,11 @@ pub(crate) fn counted(count: f64, noun: &str) -> String {
     )
 }
 
+/// Separates texts with commas.
+pub(crate) fn joined(texts: impl IntoIterator<Item = impl Into<String>>) -> String {
+    Vec::<String>::from_iter(texts.into_iter().map(Into::into)).join(", ")
+}
+
 pub(crate) fn mebibytes(mib: f64) -> String {
     match mib {
         ..1024.0 => format!("{} MiB", amount(mib)),

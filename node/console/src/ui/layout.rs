@@ -10,12 +10,13 @@ use crate::url::Url;
 use crate::{ROOT, Reply, assets};
 
 /// The sidebar's entries: the first segment of the URL, the title, and the icon as an SVG path of 16 by 16.
-const SECTIONS: [(&str, &str, &str); 14] = [
+const SECTIONS: [(&str, &str, &str); 15] = [
     (
         "",
         "Overview",
         "M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z",
     ),
+    ("projects", "Projects", "M1.5 3h5L8 5h6.5v8.5h-13z"),
     (
         "services",
         "Services",
@@ -246,8 +247,12 @@ fn sidebar(cx: &Context, current: &str) -> Markup {
 }
 
 fn top_bar(cx: &Context, is_live: bool) -> Markup {
-    let has_cluster =
-        |section: &&String| matches!(section.as_str(), "services" | "tasks" | "instances");
+    let has_cluster = |section: &&String| {
+        matches!(
+            section.as_str(),
+            "projects" | "services" | "tasks" | "instances" | "volumes"
+        )
+    };
     let section = cx
         .url(&[cx
             .segments
@@ -313,6 +318,8 @@ fn confirmation(done: &str) -> Option<&'static str> {
         "scale" => "Desired count changed.",
         "deploy" => "Deployment started.",
         "roll-back" => "Rollback started.",
+        "restart" => "The service is restarting.",
+        "unchanged" => "Nothing had to change.",
         "continue" => "Deployment continued.",
         "delete" => "Service deleted.",
         "stop" => "The task is stopping.",

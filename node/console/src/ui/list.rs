@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use maud::{Markup, html};
-use quorate_presentation::{Cell, ToCell, short};
+use quorate_presentation::{Cell, ToCell, bytes, short};
 
 use super::format::{amount, visible};
 use super::widgets::{Tone, badge, card, gauge, hidden, moment, resource};
@@ -12,7 +12,7 @@ use crate::url::Url;
 
 pub(crate) const PAGE_ROWS: usize = 50;
 /// The most characters in a cell. It bounds the size of a page that is full of long texts.
-const CHARACTERS_MAX: usize = 500;
+pub(crate) const CHARACTERS_MAX: usize = 500;
 
 /// How a column shows and orders its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub(crate) enum Kind {
     /// An ARN. Its last part is shown, as a link if the resource has a page.
     Arn,
     Number,
+    /// A size in bytes.
+    Bytes,
     Percent,
     /// Seconds since 1970.
     Time,
@@ -289,7 +291,7 @@ fn searched(row: usize, column: &Column) -> String {
     match column.kind {
         Kind::Arn => short(&text).to_owned(),
         Kind::Status => text.replace('_', " "),
-        Kind::Time | Kind::Percent => String::new(),
+        Kind::Time | Kind::Bytes | Kind::Percent => String::new(),
         Kind::Text | Kind::Prose | Kind::Code | Kind::Number => text,
     }
 }
@@ -322,6 +324,7 @@ fn cell(cx: &Context, row: usize, column: &Column) -> Markup {
         }
         Kind::Arn => resource(cx, &text),
         Kind::Number if let Some(value) = value => html! { (amount(value)) },
+        Kind::Bytes => html! { (bytes(value.unwrap_or(0.0) as u64)) },
         Kind::Percent => gauge(value.unwrap_or(0.0)),
         Kind::Time => moment(cx, value),
         Kind::Status => badge(&text),

@@ -50,11 +50,12 @@ impl Tone {
             | "Active impaired"
             | "Unavailable"
             | "Lose" => Self::Warn,
-            "Deploying" | "Scaling" | "In progress" | "Inprogress" | "Pending" | "Provisioning"
-            | "Activating" | "Deactivating" | "Stopping" | "Initial" | "Waiting" | "Learner"
-            | "Updated" | "Pending validation" => Self::Busy,
-            "Healthy" | "Running" | "Active" | "Successful" | "Succeeded" | "Enabled"
-            | "Leader" | "Issued" | "Ok" | "Created" | "Best" | "Start" => Self::Good,
+            "Applying" | "Started" | "Deploying" | "Scaling" | "In progress" | "Inprogress"
+            | "Pending" | "Provisioning" | "Activating" | "Deactivating" | "Stopping"
+            | "Initial" | "Waiting" | "Learner" | "Updated" | "Pending validation" => Self::Busy,
+            "Applied" | "Stable" | "Completed" | "Backed up" | "Healthy" | "Running" | "Active"
+            | "Successful" | "Succeeded" | "Enabled" | "Leader" | "Issued" | "Ok" | "Created"
+            | "Best" | "Start" => Self::Good,
             _ => Self::Plain,
         }
     }
@@ -100,6 +101,11 @@ pub(crate) fn prose(cx: &Context, text: &str) -> Markup {
         @let (id, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_hexdigit).count());
         @if place > 0 && id.len() == 32 { a.task-id href=(cx.url(&["tasks", id])) { (short_task(id)) } (rest) } @else { (part) }
     } }
+}
+
+/// A whole message of the API, which may quote users' text. Control characters are shown as symbols.
+pub(crate) fn message(cx: &Context, text: &str) -> Markup {
+    prose(cx, &visible(text, usize::MAX))
 }
 
 pub(crate) fn card(title: &str, tools: impl Render, body: impl Render) -> Markup {

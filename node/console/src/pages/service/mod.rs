@@ -2,12 +2,14 @@
 
 mod addresses;
 pub(super) mod charts;
+mod configuration;
 pub(crate) mod deployments;
 mod scaling;
 
 use futures::FutureExt as _;
 use maud::{Markup, html};
 use quorate_responses::ecs;
+use quorate_responses::project::PROJECT_TAG;
 use serde_json::json;
 
 use self::deployments::Deployment;
@@ -24,6 +26,7 @@ use crate::ui::widgets::{
 
 const TABS: &[(&str, &str)] = &[
     ("", "Overview"),
+    ("configuration", "Configuration"),
     ("deployments", "Deployments"),
     ("tasks", "Tasks"),
     ("events", "Events"),
@@ -64,6 +67,7 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
     .await;
     let body = match tab {
         "" => overview(cx, &service, newest).boxed().await,
+        "configuration" => configuration::tab(cx, &configuration::definition(cx, &service).await?),
         "deployments" => deployments::tab(cx, &service, history?).boxed().await?,
         "tasks" => {
             tasks::table(
@@ -114,6 +118,11 @@ fn target_groups(service: &ecs::Service) -> Vec<String> {
     arns.filter(|arn| !arn.is_empty()).cloned().collect()
 }
 
+fn project_link(cx: &Context, service: &ecs::Service) -> Markup {
+    let tag = service.tags.iter().find(|tag| tag.key == PROJECT_TAG);
+    html! { @if let Some(tag) = tag { a href=(cx.url(&["projects", &tag.value])) { (tag.value) } } }
+}
+
 async fn overview(
     cx: &Context,
     service: &ecs::Service,
@@ -125,10 +134,11 @@ async fn overview(
             None => Markup::default(),
         })
     };
-    let (deployment, charts, addresses) = futures::join!(
+    let (deployment, charts, addresses, definition) = futures::join!(
         deployment,
         charts::card(cx, service),
-        addresses::links(cx, service).boxed()
+        addresses::links(cx, service).boxed(),
+        configuration::definition(cx, service).boxed()
     );
     let configuration = &service.deployment_configuration;
     let breaker = match (
@@ -146,6 +156,11 @@ async fn overview(
         configuration.maximum_percent
     );
     let details = facts(&[
+        ("Project", &project_link(cx, service)),
+        (
+            "Image",
+            &configuration::images(&definition.unwrap_or_default()),
+        ),
         (
             "Tasks",
             &format!(
