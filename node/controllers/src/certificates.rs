@@ -12,7 +12,7 @@ use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_pki::PrivateKey;
 use quorate_resources::elbv2::Listener;
 use quorate_services::Context;
-use quorate_services::acm::issuance::issue_from_ca;
+use quorate_services::acm::issuance::{issue_from_ca, retire_replaced};
 use quorate_services::acm::rows::{self, Certificate, Source};
 use quorate_services::acm::validation;
 use quorate_services::elbv2::settings::Settings;
@@ -389,6 +389,7 @@ impl Order {
         edit(&mut record)?;
         let mut changes = Changes::default();
         validation::set_challenges(state, &mut record.data, dns_values, &mut changes);
+        retire_replaced(state, &record, &mut changes);
         changes.put(&record);
         Ok(Command::Transact(Box::new(
             changes.into_transaction(Document::default()),

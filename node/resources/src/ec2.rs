@@ -336,3 +336,5 @@ impl Traffic {
 
 /// On a security group: the name of a Compose network. Tasks of any VPC can join it.
 pub const COMPOSE_NETWORK_TAG: &str = "quorate:compose-network";
+/// On a subnet: Express services that name no subnet use it in place of the default subnets.
+pub const EXPRESS_SUBNET_TAG: &str = "quorate:express";

@@ -126,3 +126,23 @@ pub fn precedence<'a>(balancer: &LoadBalancer, listener: &'a Listener) -> (bool,
         &listener.listener_arn,
     )
 }
+
+/// Matches a glob in which `*` is any number of bytes and `?` is one byte. The worst-case time is the product of the two lengths.
+#[must_use]
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    let (mut at, mut read, mut retry) = (0, 0, None);
+    while read < text.len() {
+        match (pattern.get(at), retry) {
+            (Some(b'*'), _) if at + 1 == pattern.len() => return true,
+            (Some(b'*'), _) => (at, retry) = (at + 1, Some((at + 1, read + 1))),
+            (Some(byte), _) if *byte == b'?' || *byte == text[read] => {
+                (at, read) = (at + 1, read + 1);
+            }
+            (_, Some((after_star, next))) => {
+                (at, read, retry) = (after_star, next, Some((after_star, next + 1)));
+            }
+            (_, None) => return false,
+        }
+    }
+    pattern[at..].iter().all(|byte| *byte == b'*')
+}

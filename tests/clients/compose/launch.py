@@ -38,7 +38,8 @@ assert answers == {"one", "two", "three", "four", "five"}, answers
 
 command = ["--", "sh", "-c", "echo -n x >>/data/index.html; exec httpd -f -h /data"]
 assert launch(IMAGE, "--volume=/data", "--tls", "--host=a.test", *command) == "https://a.test"
-assert launch(IMAGE, "--host=b.test", *command) == "http://b.test"
+assert launch(IMAGE, "--host=b.test", *command) == "https://b.test"
+assert launch(IMAGE, "--tls=false", *command) == "http://b.test"
 assert get("http://127.0.0.1", "b.test") == "xx", "the volume stays without its flag"
 assert "already leads" in launch(IMAGE, "--name=other", "--host=b.test", code=1)
 assert "CannotPullContainerError" in launch("127.0.0.1:1/missing", code=1)

@@ -68,7 +68,8 @@ fn services_share_a_balancer_and_a_refused_request_leaves_nothing() {
         assert!(error.message().contains(why), "{error:?}");
     }
     assert!(api.snapshot() == before);
-    assert_eq!(api.express_rows(), [1, 1, 2, 4, 2, 2]);
+    // The service that chose its URL also has a redirect on port 80.
+    assert_eq!(api.express_rows(), [1, 2, 3, 4, 2, 2]);
     assert_eq!(
         items(&api.ok("ListServices", json!({"resourceManagementType": "ECS"}))["serviceArns"])
             .len(),

@@ -1,29 +1,19 @@
 //! The "Launch an image" form. It creates an ECS Express service, which runs an image behind a URL.
 
 use maud::{Markup, html};
-use quorate_resources::elbv2::URL_TAG;
-use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 use quorate_responses::admin;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Outcome;
 use super::form::{Form, count, number_field, text_field, value};
-use crate::api::{ApiCall, Result, ecs, quorate};
+use crate::api::{ApiCall, Result, quorate};
 use crate::context::Context;
 use crate::ui::widgets::shell;
 
-/// The port of the balancer under `quorate dev`, whose domain ends in `.localhost`.
-const DEV_PORT: &str = "6578";
-const RESERVED_MIB: u32 = 64;
-
 pub(crate) fn create_call(cx: &Context, name: &str) -> ApiCall {
-    let role = format!(
-        "arn:aws:iam::{}:role/ecsInfrastructureRoleForExpressServices",
-        cx.request.principal.split(':').nth(4).unwrap_or_default()
-    );
-    ecs(
-        "CreateExpressGatewayService",
-        json!({"cluster": cx.cluster, "serviceName": name, "infrastructureRoleArn": role, "healthCheckPath": "/"}),
+    quorate(
+        "LaunchService",
+        json!({"cluster": cx.cluster, "service": name}),
     )
 }
 
@@ -41,7 +31,7 @@ struct LaunchInput<'a> {
 }
 
 impl<'a> LaunchInput<'a> {
-    fn read(cx: &'a Context, is_dev: bool) -> Self {
+    fn read(cx: &'a Context) -> Self {
         Self {
             image: value(cx, "image", ""),
             name: value(cx, "name", ""),
@@ -50,7 +40,7 @@ impl<'a> LaunchInput<'a> {
             variables: value(cx, "env", ""),
             volume: value(cx, "volume", ""),
             host: value(cx, "host", ""),
-            url_port: value(cx, "port", if is_dev { DEV_PORT } else { "" }),
+            url_port: value(cx, "port", ""),
             tls: value(cx, "tls", ""),
         }
     }
@@ -78,7 +68,7 @@ impl<'a> LaunchInput<'a> {
             details open[!self.host.is_empty() || !self.tls.is_empty()] { summary { "Address and number of tasks" } div.fields {
                 (text_field("Host name", "host", self.host, false, "Defaults to a subdomain of the load balancer."))
                 label { span { "Scheme" } select name="tls" { option value="" { "http" } option value="on" selected[!self.tls.is_empty()] { "https" } } }
-                (text_field("Port in the URL", "port", self.url_port, false, "By default 80 or 443."))
+                (text_field("Port in the URL", "port", self.url_port, false, "By default 80 or 443, and 6578 or 6579 under quorate dev."))
                 (number_field("Tasks", self.count, 1))
             } }
         }
@@ -110,41 +100,6 @@ impl<'a> LaunchInput<'a> {
             &flags,
         )
     }
-
-    fn task_definition(
-        &self,
-        cx: &Context,
-        port: Option<u16>,
-        pairs: Vec<(&str, &str)>,
-        paths: &[&str],
-        is_dev: bool,
-    ) -> Value {
-        let name = self.service_name();
-        let environment: Value = std::collections::BTreeMap::from_iter(
-            [("PORT", self.container_port)].into_iter().chain(pairs),
-        )
-        .iter()
-        .map(|(name, value)| json!({"name": name, "value": value}))
-        .collect();
-        let names = (0..paths.len()).map(|index| {
-            if index == 0 {
-                format!("{name}_data")
-            } else {
-                format!("{name}_data{index}")
-            }
-        });
-        let sticky =
-            json!({"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}});
-        let container = json!({
-            "name": "Main", "image": self.image, "memoryReservation": RESERVED_MIB, "environment": environment,
-            "portMappings": [{"containerPort": port}], "dockerLabels": {REQUIRE_MOUNTS_LABEL: "true"},
-            "mountPoints": Vec::from_iter(names.clone().zip(paths).map(|(name, path)| json!({"sourceVolume": name, "containerPath": path}))),
-        });
-        json!({
-            "family": format!("{}-{name}", cx.cluster), "networkMode": if is_dev { "bridge" } else { "awsvpc" }, "containerDefinitions": [container],
-            "volumes": Vec::from_iter(names.map(|name| json!({"name": name, "dockerVolumeConfiguration": sticky}))),
-        })
-    }
 }
 
 pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
@@ -153,16 +108,16 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
         .await
         .unwrap_or_default();
     let is_dev = settings.domain.ends_with(".localhost");
-    let input = LaunchInput::read(cx, is_dev);
+    let input = LaunchInput::read(cx);
     let name = input.service_name();
     let lines = trimmed(input.variables.lines());
     let (tasks, problem) = count(input.count);
     let port = input.container_port.parse::<u16>().ok();
+    let url_port = input.url_port.parse::<u16>().ok();
+    let has_ports = port.is_some() && (url_port.is_some() || input.url_port.is_empty());
     let pairs: Option<Vec<_>> = lines.iter().map(|it| it.split_once('=')).collect();
     let problem = problem
-        .or(port
-            .is_none()
-            .then_some("The port must be a number up to 65535."))
+        .or((!has_ports).then_some("The port must be a number up to 65535."))
         .or(pairs
             .is_none()
             .then_some("Write each variable on its own line, as NAME=VALUE."));
@@ -173,22 +128,28 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
         .then_some("The data directory must be an absolute path, such as /data."));
     let fields = input.fields();
     let command = input.command(cx, tasks, &paths, &lines);
-    let definition = input.task_definition(cx, port, pairs.unwrap_or_default(), &paths, is_dev);
-    let mut call = create_call(cx, &name);
-    let scheme = if input.tls.is_empty() {
-        "http"
-    } else {
-        "https"
+    let variables = pairs.into_iter().flatten();
+    let request = admin::LaunchRequest {
+        cluster: Some(cx.cluster.clone()),
+        service: name.clone(),
+        image: input.image.to_owned(),
+        container_port: port.unwrap_or_default(),
+        environment: variables
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
+        volumes: paths.into_iter().map(str::to_owned).collect(),
+        count: Some(tasks),
+        host: Some(input.host.to_owned()),
+        port: url_port,
+        tls: Some(!input.tls.is_empty()),
+        is_dev,
+        must_be_new: true,
+        ..Default::default()
     };
-    let url = format!("{scheme}://{}:{}", input.host, input.url_port);
-    (call.input["tags"], call.input["scalingTarget"]) = (
-        json!([{"key": URL_TAG, "value": url.trim_end_matches(':')}]),
-        json!({"minTaskCount": tasks, "maxTaskCount": tasks}),
-    );
     let submit = async {
-        create(cx, definition, call).await.map(|()| {
-            Outcome::Redirect(cx.url(&["services", name.as_str()]).with("done", "create"))
-        })
+        cx.execute(quorate("LaunchService", json!(request)))
+            .await
+            .map(|_| Outcome::Redirect(cx.url(&["services", name.as_str()]).with("done", "create")))
     };
     Form::new(
         "services",
@@ -206,26 +167,4 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
 /// Trims each part and drops the empty parts.
 fn trimmed<'a>(parts: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     parts.map(str::trim).filter(|it| !it.is_empty()).collect()
-}
-
-async fn create(cx: &Context, definition: Value, mut call: ApiCall) -> Result<()> {
-    let arn = cx
-        .send::<quorate_responses::ecs::DescribeTaskDefinitionResponse>(ecs(
-            "RegisterTaskDefinition",
-            definition,
-        ))
-        .await?
-        .task_definition
-        .task_definition_arn;
-    call.input["taskDefinitionArn"] = json!(arn);
-    let created = cx.execute(call).await;
-    if created.as_ref().is_err_and(|it| !it.is_unavailable()) {
-        let _ = cx
-            .execute(ecs(
-                "DeregisterTaskDefinition",
-                json!({"taskDefinition": arn}),
-            ))
-            .await;
-    }
-    created.map(drop)
 }

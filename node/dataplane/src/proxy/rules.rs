@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderName, Method};
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use quorate_resources::elbv2::Condition as Stored;
+pub use quorate_resources::shared_ports::matches;
 
 /// The parts of a request that rule conditions examine.
 pub(super) struct RequestFields<'a> {
@@ -117,26 +118,6 @@ impl Condition {
             }
         }
     }
-}
-
-/// Matches a glob in which `*` is any number of bytes and `?` is one byte. The worst-case time is the product of the two lengths.
-#[must_use]
-pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut at, mut read, mut retry) = (0, 0, None);
-    while read < text.len() {
-        match (pattern.get(at), retry) {
-            (Some(b'*'), _) if at + 1 == pattern.len() => return true,
-            (Some(b'*'), _) => (at, retry) = (at + 1, Some((at + 1, read + 1))),
-            (Some(byte), _) if *byte == b'?' || *byte == text[read] => {
-                (at, read) = (at + 1, read + 1);
-            }
-            (_, Some((after_star, next))) => {
-                (at, read, retry) = (after_star, next, Some((after_star, next + 1)));
-            }
-            (_, None) => return false,
-        }
-    }
-    pattern[at..].iter().all(|byte| *byte == b'*')
 }
 
 /// The path as a target would read it, so that `/a/../admin`, `//admin` and `/%61dmin` do not get past a rule for `/admin`.

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use quorate_client::{Client, TaskStatus, client_token};
+use quorate_resources::elbv2::SHARED_BALANCER;
 use quorate_responses::{ecs, elbv2};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster::CLUSTER;
 use super::cluster::until;
-use crate::commands::lb::{elb, provision};
+use crate::commands::lb::{self, elb};
 use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::{Typed, list_all};
@@ -47,16 +48,55 @@ pub(crate) async fn run(client: &Client) -> Result<Vec<ecs::Task>, Failure> {
     Ok(Value::from(tasks).typed()?)
 }
 
+/// Returns the target group behind `port`. The sample's tasks belong to no service, so ExposeService cannot serve them.
+async fn target_group(client: &Client, port: u16) -> Result<String, Failure> {
+    let mut groups = lb::target_groups(client, json!({})).await?;
+    groups.retain(|it| it.target_group_name == FAMILY);
+    if groups.is_empty() {
+        let body = json!({"Name": FAMILY, "Protocol": "HTTP", "Port": CONTAINER_PORT, "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3});
+        groups = elb(client, "CreateTargetGroup", body)
+            .await?
+            .typed::<elbv2::DescribeTargetGroupsOutput>()?
+            .target_groups;
+    }
+    let mut balancers = lb::balancers(client).await?;
+    balancers.retain(|it| it.load_balancer_name == SHARED_BALANCER);
+    if balancers.is_empty() {
+        balancers = elb(
+            client,
+            "CreateLoadBalancer",
+            json!({"Name": SHARED_BALANCER}),
+        )
+        .await?
+        .typed::<elbv2::DescribeLoadBalancersOutput>()?
+        .load_balancers;
+    }
+    let group = groups.pop().unwrap_or_default().value.target_group_arn;
+    let balancer = balancers.pop().unwrap_or_default();
+    let actions = json!([{"Type": "forward", "TargetGroupArn": group}]);
+    let listeners = lb::listeners(client, &balancer).await?;
+    let (operation, body) = match listeners.iter().find(|it| it.port == i64::from(port)) {
+        None => (
+            "CreateListener",
+            json!({"LoadBalancerArn": balancer.load_balancer_arn, "Port": port, "Protocol": "HTTP", "DefaultActions": actions}),
+        ),
+        Some(it) if it.json["DefaultActions"][0]["Type"] == "fixed-response" => (
+            "ModifyListener",
+            json!({"ListenerArn": it.listener_arn, "DefaultActions": actions}),
+        ),
+        Some(_) => return Ok(group),
+    };
+    elb(client, operation, body).await?;
+    Ok(group)
+}
+
 /// Puts the tasks behind the shared load balancer, and returns its URL once one of them is healthy there.
 pub(crate) async fn expose(
     client: &Client,
     tasks: &[ecs::Task],
     port: u16,
 ) -> Result<String, Failure> {
-    let group = provision::group(client, FAMILY, "instance", CONTAINER_PORT, None).await?;
-    let listener =
-        provision::listener(client, &provision::balancer(client).await?, port, None).await?;
-    provision::route(client, &listener, None, &group, |_| false).await?;
+    let group = target_group(client, port).await?;
     let target = |task: &ecs::Task| json!({"Id": short(&task.container_instance_arn), "Port": host_ports(task).next()});
     let targets: Vec<Value> = tasks.iter().map(target).collect();
     let described = async || {

@@ -19,6 +19,7 @@ mod images;
 mod network;
 mod nodes;
 mod placement;
+mod routes;
 mod tasks;
 mod volumes;
 
@@ -30,5 +31,6 @@ pub use self::images::*;
 pub use self::network::*;
 pub use self::nodes::*;
 pub use self::placement::*;
+pub use self::routes::*;
 pub use self::tasks::*;
 pub use self::volumes::*;

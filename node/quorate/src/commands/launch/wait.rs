@@ -1,16 +1,13 @@
 //! Waits until the new tasks of a launched service answer at its URL.
 
 use quorate_client::Client;
-use quorate_responses::{ecs, elbv2};
-use serde_json::json;
+use quorate_responses::ecs;
 use tokio::time::{Duration, Instant, sleep};
 
-use super::{LaunchArgs, say};
-use crate::commands::lb::provision;
+use super::say;
 use crate::commands::lb::verify::{Fetched, Site};
-use crate::commands::service::progress::{Progress, Stage};
+use crate::commands::service::progress::Progress;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
 
 const POLL: Duration = Duration::from_millis(250);
 /// No progress is printed for this long, because a short wait is normal.
@@ -18,49 +15,28 @@ const QUIET: Duration = Duration::from_secs(8);
 
 pub(super) async fn until_it_answers(
     client: &Client,
-    args: &LaunchArgs,
     service: &ecs::Service,
-) -> Result<(String, Fetched), Failure> {
-    let target = service
-        .load_balancers
-        .first()
-        .cloned()
-        .unwrap_or_default()
-        .value;
-    let mut groups = [
-        target.target_group_arn,
-        target.advanced_configuration.alternate_target_group_arn,
-    ];
-    let (began, limit, mut progress, mut shown) = (
-        Instant::now(),
-        Duration::from_secs(args.timeout),
-        Progress::of(service.clone(), Duration::ZERO),
-        String::new(),
-    );
-    loop {
-        let stage = progress.poll(client).await?;
-        let (mut targets, other) = (
-            health(client, &groups[0]).await?,
-            health(client, &groups[1]).await?,
-        );
-        if other.iter().any(|it| it.target_health.state == "healthy") {
-            groups.reverse();
-        }
-        targets.extend(other);
+    url: &str,
+    limit: Duration,
+) -> Result<Fetched, Failure> {
+    let site = Site {
+        client,
+        service,
+        url,
+        has_new_group: false,
+    };
+    let began = Instant::now();
+    let mut progress = Progress::of(service.clone());
+    let mut shown = String::new();
+    while !progress.poll(client).await? {
+        let route = site.route().await?;
         // If there is only one deployment, any healthy target is a new task.
-        if stage == Stage::Stable
-            || service.deployments.len() == 1
-                && targets.iter().any(|it| it.target_health.state == "healthy")
-        {
+        if service.deployments.len() == 1 && route.has_healthy_target {
             break;
         }
-        let waiting = match targets
-            .iter()
-            .find(|it| matches!(&*it.target_health.state, "initial" | "unhealthy"))
-        {
-            Some(it) => format!(
-                "the task is running, but does not answer yet ({}). It must listen on 0.0.0.0 at --container-port",
-                it.target_health.description
+        let waiting = match route.target_problem {
+            Some(why) => format!(
+                "the task is running, but does not answer yet ({why}). It must listen on 0.0.0.0 at --container-port"
             ),
             None => progress.detail.clone(),
         };
@@ -74,70 +50,5 @@ pub(super) async fn until_it_answers(
         }
         sleep(POLL).await;
     }
-    fetch_url(client, service, &groups[0], began, limit).await
-}
-
-/// Looks up the service's URL, and fetches it until it answers or `limit` has passed since `began`.
-async fn fetch_url(
-    client: &Client,
-    service: &ecs::Service,
-    group: &str,
-    began: Instant,
-    limit: Duration,
-) -> Result<(String, Fetched), Failure> {
-    let described: ecs::DescribeExpressGatewayServiceResponse = client
-        .call(
-            "DescribeExpressGatewayService",
-            json!({"serviceArn": service.service_arn}),
-        )
-        .await?
-        .typed()?;
-    let url = described
-        .service
-        .active_configurations
-        .into_iter()
-        .flat_map(|it| it.ingress_paths)
-        .next()
-        .unwrap_or_default()
-        .endpoint;
-    let name = url.split([':', '/']).nth(3).unwrap_or_default();
-    let has_tls = url.starts_with("https");
-    let port = url
-        .rsplit(':')
-        .next()
-        .and_then(|it| it.parse().ok())
-        .unwrap_or(if has_tls { 443 } else { 80 });
-    let certificate = if has_tls {
-        provision::find_certificate(client, name)
-            .await?
-            .map(|it| it.certificate_arn)
-    } else {
-        None
-    };
-    let fetched = Site {
-        client,
-        service,
-        group,
-        name,
-        port,
-        certificate: certificate.as_deref(),
-    }
-    .wait(began, limit)
-    .await?;
-    Ok((url, fetched))
-}
-
-async fn health(
-    client: &Client,
-    group: &str,
-) -> Result<Vec<quorate_responses::WithJson<elbv2::TargetHealthDescription>>, Failure> {
-    Ok(client
-        .call_service(
-            "elasticloadbalancing",
-            "DescribeTargetHealth",
-            json!({"TargetGroupArn": group}),
-        )
-        .await?
-        .typed::<elbv2::DescribeTargetHealthOutput>()?
-        .target_health_descriptions)
+    site.wait(began, limit).await
 }

@@ -1,6 +1,5 @@
 //! `quorate lb`: load balancers with their listeners, rules and targets, and the settings that they share.
 
-pub(crate) mod provision;
 pub(crate) mod verify;
 mod view;
 

@@ -4,12 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use quorate_client::{Client, ClientError};
-use quorate_responses::{admin, ecs, elbv2};
+use quorate_responses::{admin, ecs, project};
 use serde_json::json;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{elb, provision};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
@@ -23,17 +22,29 @@ const READY_LIMIT: Duration = Duration::from_secs(20);
 /// After a change of the ACME settings, a failed order is repeated within this time.
 const REORDER_LIMIT: Duration = Duration::from_secs(30);
 const ADDRESSES_MAX: usize = 3;
-const NOT_ISSUED: &str = "The certificate is not issued yet.";
+
+/// Converts an error of ExposeService or LaunchService.
+pub(crate) fn refusal(error: ClientError) -> Failure {
+    match error {
+        ClientError::Exception { code, message, .. } if code == admin::INVALID_USAGE => {
+            Failure::new(Exit::Usage, message)
+        }
+        ClientError::Exception { code, message, .. } if code == project::ADDRESS_IN_USE => {
+            Failure::new(Exit::PortTaken, message).next(
+                "choose another --host or --port; `quorate lb describe quorate` shows the rules",
+            )
+        }
+        other => other.into(),
+    }
+}
 
 /// An exposed service and the URL at which it should respond.
 pub(crate) struct Site<'a> {
     pub(crate) client: &'a Client,
-    /// The service as it was before the target group was attached.
     pub(crate) service: &'a ecs::Service,
-    pub(crate) group: &'a str,
-    pub(crate) name: &'a str,
-    pub(crate) port: u16,
-    pub(crate) certificate: Option<&'a str>,
+    pub(crate) url: &'a str,
+    /// Whether a target group was attached after `service` was read. The group is detached if a new task fails.
+    pub(crate) has_new_group: bool,
 }
 
 pub(crate) struct Fetched {
@@ -48,14 +59,23 @@ impl Site<'_> {
         let (mut ready_at, mut shown, mut failed_before) = (None, String::new(), None);
         sleep(REPORT_DELAY.saturating_sub(began.elapsed())).await;
         loop {
-            let addresses = self.addresses().await?;
-            let waiting = match self.certificate_wait(began.elapsed() >= REORDER_LIMIT).await?.or(self.target_wait(&mut failed_before).await?) {
+            let route = self.route().await?;
+            if let Some(problem) = route.port_problem {
+                return Err(Failure::new(Exit::PortTaken, problem)
+                    .next("remove the cause, or choose another --port"));
+            }
+            let waiting = match certificate_wait(&route, began.elapsed() >= REORDER_LIMIT)?
+                .or(self.target_wait(&route, &mut failed_before).await?)
+            {
                 Some(why) => why,
-                None => match self.fetch(addresses).await {
+                None => match fetch(&route).await {
                     Ok(fetched) => return Ok(fetched),
-                    Err(why) if ready_at.get_or_insert_with(Instant::now).elapsed() < READY_LIMIT => why,
-                    Err(why) => return Err(Failure::new(Exit::Failed, format!("a task is healthy, but {why}")).next(format!(
-                        "check that the balancer's security groups and the instances' firewalls let this machine reach port {}; --detach skips this check", self.port))),
+                    Err(why)
+                        if ready_at.get_or_insert_with(Instant::now).elapsed() < READY_LIMIT =>
+                    {
+                        why
+                    }
+                    Err(why) => return Err(unreachable(&route, &why)),
                 },
             };
             if began.elapsed() >= limit {
@@ -73,77 +93,23 @@ impl Site<'_> {
         }
     }
 
-    /// Returns the IP addresses that serve the listener.
-    async fn addresses(&self) -> Result<Vec<IpAddr>, Failure> {
-        let state = provision::balancer(self.client).await?.state;
-        // If an active load balancer has a floating address, its state's reason starts with that address.
-        if let Some(Ok(floating)) = state.reason.split(' ').next().map(str::parse) {
-            return Ok(vec![floating]);
-        }
-        let mut instances = provision::settings(self.client).await.ingress_instances;
-        let (count, port) = (instances.len(), self.port);
-        let is_blocked = |one: &admin::IngressInstance| {
-            let mut own = state
-                .reason
-                .split("; ")
-                .filter(|problem| problem.starts_with(&one.instance_id));
-            own.any(|problem| {
-                [":", " ", "/"]
-                    .iter()
-                    .any(|end| problem.contains(&format!("port {port}{end}")))
-            })
-        };
-        instances.retain(|one| !is_blocked(one));
-        if instances.is_empty() && count > 0
-            || state
-                .reason
-                .contains(&format!("port {port}, {} goes", self.name))
-        {
-            return Err(Failure::new(Exit::PortTaken, state.reason)
-                .next("remove the cause, or choose another --port"));
-        }
-        instances.sort_by_key(|one| !one.agent_connected);
-        Ok(instances
-            .iter()
-            .filter_map(|one| one.address.as_ref()?.parse().ok())
-            .collect())
-    }
-
-    /// Returns why the certificate is not ready, if it is not. A failed order is an error only if `is_late`, because the failure
-    /// may predate a correction of the settings.
-    async fn certificate_wait(&self, is_late: bool) -> Result<Option<String>, Failure> {
-        let Some(arn) = self.certificate else {
-            return Ok(None);
-        };
-        match self.client.call_service("acm", "GetCertificate", json!({"CertificateArn": arn})).await {
-            Err(ClientError::Exception { ref message, .. }) if let Some(why) = message.strip_prefix(NOT_ISSUED) => match why.trim() {
-                "" => Ok(Some("the certificate is not issued yet".to_owned())),
-                why if !is_late => Ok(Some(format!("the last order of the certificate failed: {why}"))),
-                why => Err(Failure::new(Exit::Failed, format!("the certificate was not issued: {why}"))
-                    .next(format!("check `quorate lb configure`, and that the CA can reach {} on port 80; the order is repeated, with growing pauses", self.name))),
-            },
-            // Other errors are ignored, because fetching the URL shows whether the certificate is served.
-            _ => Ok(None),
-        }
+    /// Reads the state of the route.
+    pub(crate) async fn route(&self) -> Result<admin::ServiceRoute, Failure> {
+        let body = json!({"cluster": self.service.cluster_arn, "service": self.service.service_name, "url": self.url});
+        Ok(self
+            .client
+            .call_quorate("DescribeServiceRoute", body)
+            .await?
+            .typed()?)
     }
 
     /// Returns a progress message while no target is healthy. `failed_before` stores the number of failed tasks at the first call.
     async fn target_wait(
         &self,
+        route: &admin::ServiceRoute,
         failed_before: &mut Option<i64>,
     ) -> Result<Option<String>, Failure> {
-        let health: elbv2::DescribeTargetHealthOutput = elb(
-            self.client,
-            "DescribeTargetHealth",
-            json!({"TargetGroupArn": self.group}),
-        )
-        .await?
-        .typed()?;
-        let targets = health.target_health_descriptions;
-        if targets
-            .iter()
-            .any(|one| one.target_health.state == "healthy")
-        {
+        if route.has_healthy_target {
             return Ok(None);
         }
         let body =
@@ -169,78 +135,115 @@ impl Site<'_> {
         if failed > *failed_before.get_or_insert(failed) {
             // Detach the new target group. Otherwise the service would keep replacing tasks that fail the group's health checks.
             let before = &self.service.load_balancers;
-            if before.iter().all(|one| one.target_group_arn != self.group) {
+            let mut outcome = "";
+            if self.has_new_group {
+                outcome = ", so the service was rolled back to its earlier load balancers";
                 self.client.call("UpdateService", json!({"cluster": service.cluster_arn, "service": service.service_arn, "loadBalancers": before})).await?;
             }
             let why = events
                 .find(|message| message.contains("unhealthy"))
                 .unwrap_or(newest);
-            return Err(Failure::new(Exit::Failed, format!("a new task has failed: {why}"))
+            return Err(Failure::new(Exit::Failed, format!("a new task has failed{outcome}: {why}"))
                 .next("check that the container listens on all addresses at --container-port, or set --health-path"));
         }
         Ok(Some(format!(
             "no task is healthy yet: {}",
-            targets
-                .first()
-                .map_or(newest, |one| &one.target_health.description)
+            route.target_problem.as_deref().unwrap_or(newest)
         )))
     }
+}
 
-    /// Fetches the URL. The ingress instances are tried before DNS, because the name may still point to where the service ran before.
-    async fn fetch(&self, ingress: Vec<IpAddr>) -> Result<Fetched, String> {
-        let name = self.name.replace(['*', '?'], "a");
-        let resolved: Vec<IpAddr> = match name.ends_with(".localhost") {
-            true => vec![Ipv4Addr::LOCALHOST.into()],
-            false => timeout(REPORT_DELAY, lookup_host((name.clone(), self.port)))
-                .await
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|it| it.ip())
-                .collect(),
-        };
-        let (mut why, mut is_refused) = (None, false);
-        for &address in ingress.iter().take(ADDRESSES_MAX).chain(
-            resolved
-                .iter()
-                .find(|it| it.is_ipv4() && !ingress.contains(it)),
-        ) {
-            if is_refused && !ingress.contains(&address) {
-                break;
-            }
-            let socket = SocketAddr::new(address, self.port);
-            let failure = match timeout(
-                FETCH_LIMIT,
-                quorate_dataplane::fetch(socket, &name, self.certificate.is_some()),
+/// Returns why the certificate is not ready, if it is not. A failed order is an error only if `is_late`, because the failure
+/// may predate a correction of the settings.
+fn certificate_wait(route: &admin::ServiceRoute, is_late: bool) -> Result<Option<String>, Failure> {
+    match &route.certificate_failure {
+        None => Ok(route
+            .is_certificate_pending
+            .then(|| "the certificate is not issued yet".to_owned())),
+        Some(why) if !is_late => Ok(Some(format!(
+            "the last order of the certificate failed: {why}"
+        ))),
+        Some(why) => {
+            let next = format!(
+                "check `quorate lb configure`, and that the CA can reach {} on port 80; the order is repeated, with growing pauses",
+                route.host
+            );
+            Err(Failure::new(
+                Exit::Failed,
+                format!("the certificate was not issued: {why}"),
             )
-            .await
-            {
-                Ok(Ok((status, body)))
-                    if matches!(status, 421 | 502..=504)
-                        || body == quorate_resources::elbv2::NOT_EXPOSED
-                        || body == "403 Forbidden\n" =>
-                {
-                    return Err(format!("{socket} answers {status}"));
-                }
-                Ok(Ok((status, _))) => {
-                    return Ok(Fetched {
-                        address,
-                        status,
-                        resolves: resolved
-                            .iter()
-                            .any(|it| *it == address || ingress.contains(it)),
-                    });
-                }
-                Ok(Err(error)) => {
-                    is_refused = true;
-                    format!("{socket} cannot be fetched: {error}")
-                }
-                Err(_) => format!("{socket} does not answer"),
-            };
-            why.get_or_insert(failure);
+            .next(next))
         }
-        Err(why.unwrap_or_else(|| {
-            format!("{name} does not resolve, and no ingress instance is known")
-        }))
     }
+}
+
+fn unreachable(route: &admin::ServiceRoute, why: &str) -> Failure {
+    let advice = if route.addresses.is_empty() {
+        "`quorate lb configure` shows an administrator which instances serve load balancers"
+            .to_owned()
+    } else {
+        format!(
+            "check that the balancer's security groups and the instances' firewalls let this machine reach port {}",
+            route.port
+        )
+    };
+    Failure::new(Exit::Failed, format!("a task is healthy, but {why}"))
+        .next(format!("{advice}; --detach skips this check"))
+}
+
+/// Fetches the URL. The ingress instances are tried before DNS, because the name may still point to where the service ran before.
+async fn fetch(route: &admin::ServiceRoute) -> Result<Fetched, String> {
+    let ingress = &route.addresses;
+    let name = route.host.replace(['*', '?'], "a");
+    let resolved: Vec<IpAddr> = match name.ends_with(".localhost") {
+        true => vec![Ipv4Addr::LOCALHOST.into()],
+        false => timeout(REPORT_DELAY, lookup_host((name.clone(), route.port)))
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| it.ip())
+            .collect(),
+    };
+    let (mut why, mut is_refused) = (None, false);
+    for &address in ingress.iter().take(ADDRESSES_MAX).chain(
+        resolved
+            .iter()
+            .find(|it| it.is_ipv4() && !ingress.contains(it)),
+    ) {
+        if is_refused && !ingress.contains(&address) {
+            break;
+        }
+        let socket = SocketAddr::new(address, route.port);
+        let failure = match timeout(
+            FETCH_LIMIT,
+            quorate_dataplane::fetch(socket, &name, route.tls),
+        )
+        .await
+        {
+            Ok(Ok((status, body)))
+                if matches!(status, 421 | 502..=504)
+                    || body == quorate_resources::elbv2::NOT_EXPOSED
+                    || body == "403 Forbidden\n" =>
+            {
+                return Err(format!("{socket} answers {status}"));
+            }
+            Ok(Ok((status, _))) => {
+                return Ok(Fetched {
+                    address,
+                    status,
+                    resolves: resolved
+                        .iter()
+                        .any(|it| *it == address || ingress.contains(it)),
+                });
+            }
+            Ok(Err(error)) => {
+                is_refused = true;
+                format!("{socket} cannot be fetched: {error}")
+            }
+            Err(_) => format!("{socket} does not answer"),
+        };
+        why.get_or_insert(failure);
+    }
+    Err(why.unwrap_or_else(|| format!("{name} does not resolve, and no ingress instance is known")))
 }

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::{ecs, elbv2};
+use quorate_responses::{admin, ecs};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::commands::lb::provision;
-use crate::commands::lb::verify::{Fetched, Site};
+use crate::commands::lb::verify::{Fetched, Site, refusal};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
@@ -45,146 +44,44 @@ pub(crate) struct ExposeArgs {
 }
 
 #[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(super) struct Exposed {
-    url: String,
-    load_balancer_name: String,
-    dns_name: String,
-    target_group_arn: String,
-    deploys: bool,
+    #[serde(flatten)]
+    route: admin::Exposed,
     #[serde(skip)]
     fetched: Option<Fetched>,
 }
 
 pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, Failure> {
-    let service = rolling_service(args, client).await?;
-    let definition = client
-        .call(
-            "DescribeTaskDefinition",
-            json!({"taskDefinition": service.task_definition}),
-        )
-        .await?
-        .typed::<ecs::DescribeTaskDefinitionResponse>()?
-        .task_definition;
-    let target = container_port(&definition, args.container_port)?;
-    let (port, host) = (
-        args.port.unwrap_or(if args.tls { 443 } else { 80 }),
-        &args.host,
-    );
-    let balancer = provision::balancer(client).await?;
-    let name = host.clone().unwrap_or_else(|| balancer.dns_name.clone());
-    let certificate = match args.tls {
-        true => Some(provision::certificate(client, &balancer, &name).await?),
-        false => None,
+    let service = active_service(args, client).await?;
+    let request = admin::ExposeRequest {
+        cluster: Some(args.cluster.clone()),
+        service: args.service.clone(),
+        host: args.host.clone(),
+        port: args.port,
+        tls: args.tls,
+        container_port: args.container_port,
+        health_path: args.health_path.clone(),
     };
-    let listener = provision::listener(client, &balancer, port, certificate.as_deref()).await?;
-    let (group, deploys) = Box::pin(attach(
-        args,
-        client,
-        &service,
-        &definition,
-        target,
-        &balancer,
-        &listener,
-    ))
-    .await?;
+    let route: admin::Exposed = client
+        .call_quorate("ExposeService", json!(request))
+        .await
+        .map_err(refusal)?
+        .typed()?;
     let site = Site {
         client,
         service: &service,
-        group: &group,
-        name: &name,
-        port,
-        certificate: certificate.as_deref(),
+        url: &route.url,
+        has_new_group: route.deploys,
     };
+    let limit = Duration::from_secs(args.timeout);
     let fetched = match args.detach {
         true => None,
-        false => Some(
-            Box::pin(site.wait(
-                tokio::time::Instant::now(),
-                Duration::from_secs(args.timeout),
-            ))
-            .await?,
-        ),
+        false => Some(Box::pin(site.wait(tokio::time::Instant::now(), limit)).await?),
     };
-    Ok(Exposed {
-        url: site_url(&name, port, args.tls),
-        load_balancer_name: balancer.load_balancer_name,
-        dns_name: balancer.dns_name,
-        target_group_arn: group,
-        deploys,
-        fetched,
-    })
+    Ok(Exposed { route, fetched })
 }
 
-/// Routes the listener to the container's port. Returns the ARN of the target group, and whether a deployment was started.
-async fn attach(
-    args: &ExposeArgs,
-    client: &Client,
-    service: &ecs::Service,
-    definition: &ecs::TaskDefinition,
-    (container, container_port): (String, u16),
-    balancer: &elbv2::LoadBalancer,
-    listener: &elbv2::Listener,
-) -> Result<(String, bool), Failure> {
-    let target_type = if definition.network_mode == "awsvpc" {
-        "ip"
-    } else {
-        "instance"
-    };
-    let group = provision::group(
-        client,
-        &group_name(service, target_type, container_port),
-        target_type,
-        container_port,
-        args.health_path.as_deref(),
-    )
-    .await?;
-    let is_attached = |arn: &str| {
-        service
-            .load_balancers
-            .iter()
-            .any(|one| one.target_group_arn == arn)
-    };
-    // An earlier run may have failed with another port of this service.
-    let is_own = |arn: &str| {
-        tcp_ports(definition)
-            .any(|(_, port)| arn.contains(&format!("/{}/", group_name(service, target_type, port))))
-    };
-    provision::route(client, listener, args.host.as_deref(), &group, |arn| {
-        is_own(arn) && !is_attached(arn)
-    })
-    .await?;
-    if let Some(network) = &service.network_configuration.awsvpc_configuration {
-        for tasks_group in provision::security_groups(client, network).await? {
-            if provision::allow(client, balancer, &tasks_group, container_port).await? {
-                break;
-            }
-        }
-    }
-    let deploys = !is_attached(&group);
-    if deploys {
-        let mut balancers =
-            Vec::from_iter(service.load_balancers.iter().map(|one| one.json.clone()));
-        balancers.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
-        client.call("UpdateService", json!({"cluster": args.cluster, "service": args.service, "loadBalancers": balancers})).await?;
-    }
-    Ok((group, deploys))
-}
-
-fn site_url(name: &str, port: u16, has_tls: bool) -> String {
-    let (scheme, default_port) = if has_tls {
-        ("https", 443)
-    } else {
-        ("http", 80)
-    };
-    if port == default_port {
-        format!("{scheme}://{name}/")
-    } else {
-        format!("{scheme}://{name}:{port}/")
-    }
-}
-
-async fn rolling_service(args: &ExposeArgs, client: &Client) -> Result<ecs::Service, Failure> {
+async fn active_service(args: &ExposeArgs, client: &Client) -> Result<ecs::Service, Failure> {
     let service = client
         .call(
             "DescribeServices",
@@ -205,17 +102,6 @@ async fn rolling_service(args: &ExposeArgs, client: &Client) -> Result<ecs::Serv
         )
         .next("`quorate service ls` lists them"));
     }
-    if !matches!(
-        service.deployment_configuration.strategy.as_str(),
-        "" | "ROLLING"
-    ) || service.deployment_controller.r#type != "ECS"
-    {
-        return Err(Failure::new(
-            Exit::Usage,
-            "only a service with rolling deployments can be exposed this way",
-        )
-        .next("set its loadBalancers yourself: see docs/reference/load-balancing.md"));
-    }
     Ok(service.value)
 }
 
@@ -233,47 +119,6 @@ pub(crate) fn host_name(given: &str) -> Result<String, &'static str> {
         .ok_or("give a DNS name of at most 128 characters, without a scheme, port or path")
 }
 
-fn tcp_ports(definition: &ecs::TaskDefinition) -> impl Iterator<Item = (String, u16)> {
-    definition
-        .container_definitions
-        .iter()
-        .flat_map(|container| {
-            let mappings = container
-                .port_mappings
-                .iter()
-                .filter(|mapping| mapping.protocol != "udp");
-            mappings.filter_map(move |mapping| {
-                Some((
-                    container.name.clone(),
-                    u16::try_from(mapping.container_port?).ok()?,
-                ))
-            })
-        })
-}
-
-fn container_port(
-    definition: &ecs::TaskDefinition,
-    wanted: Option<u16>,
-) -> Result<(String, u16), Failure> {
-    tcp_ports(definition)
-        .find(|(_, port)| wanted.is_none_or(|wanted| wanted == *port))
-        .ok_or_else(|| {
-            let which = wanted.map_or("a TCP port".to_owned(), |port| format!("TCP port {port}"));
-            Failure::new(
-                Exit::Usage,
-                format!("no container of the service maps {which}"),
-            )
-            .next("add it to portMappings in the task definition")
-        })
-}
-
-fn group_name(service: &ecs::Service, target_type: &str, port: u16) -> String {
-    provision::unique_name(
-        &service.service_name,
-        &format!("{} {target_type} {port}", service.service_arn),
-    )
-}
-
 /// Renders the result, with the URL alone on the first line.
 pub(super) fn report(answer: &Exposed) -> String {
     let outcome = match &answer.fetched {
@@ -285,16 +130,16 @@ pub(super) fn report(answer: &Exposed) -> String {
             status,
             resolves: true,
             ..
-        }) => format!("{}\nIt answered with status {status}.", answer.url),
+        }) => format!("{}\nIt answered with status {status}.", answer.route.url),
         Some(Fetched {
             status, address, ..
         }) => format!(
             "{}\nIt answered with status {status} at {address}. The name does not lead there from this machine: add a DNS record for it.",
-            answer.url
+            answer.route.url
         ),
     };
     escape::lines(&format!(
         "{outcome}\n`quorate lb describe {}` shows the targets.\n",
-        answer.load_balancer_name
+        answer.route.load_balancer_name
     ))
 }

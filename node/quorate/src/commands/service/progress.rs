@@ -1,6 +1,4 @@
-//! Polls one deployment for `up` and `launch`, and reports its stage or the first cause of its failure.
-
-use std::time::{Duration, Instant};
+//! Polls one deployment for `launch`, and reports its progress or the first cause of its failure.
 
 use quorate_client::Client;
 use quorate_responses::ecs;
@@ -11,24 +9,9 @@ use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::{Typed, list_all};
 
-/// The number of container exits after which a deployment counts as failed. It equals the circuit breaker's minimum threshold.
-const EXITS_MAX: usize = 3;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
-    Pending,
-    Started,
-    /// The containers pass their health checks.
-    Healthy,
-    Stable,
-}
-
 pub(crate) struct Progress {
-    pub(crate) service: ecs::Service,
+    service: ecs::Service,
     deployment: ecs::Deployment,
-    began: Instant,
-    /// How long container exits are tolerated. An application often exits until its database is ready.
-    patience: Duration,
     /// A description of what the deployment is waiting for.
     pub(crate) detail: String,
 }
@@ -88,12 +71,10 @@ pub(crate) async fn cause(client: &Client, what: &str, task: &ecs::Task) -> Fail
 }
 
 impl Progress {
-    pub(crate) fn of(service: ecs::Service, patience: Duration) -> Self {
+    pub(crate) fn of(service: ecs::Service) -> Self {
         Self {
             deployment: service.deployments.first().cloned().unwrap_or_default(),
             service,
-            began: Instant::now(),
-            patience,
             detail: String::new(),
         }
     }
@@ -109,7 +90,8 @@ impl Progress {
         Ok(all)
     }
 
-    pub(crate) async fn poll(&mut self, client: &Client) -> Result<Stage, Failure> {
+    /// Returns whether the service is stable.
+    pub(crate) async fn poll(&mut self, client: &Client) -> Result<bool, Failure> {
         let body =
             json!({"cluster": self.service.cluster_arn, "services": [self.service.service_arn]});
         self.service = client
@@ -124,7 +106,7 @@ impl Progress {
         self.detail = match deployment_state(&self.service, &self.deployment) {
             DeploymentState::Stable => match lacks_health(client, &self.service).await {
                 Some(how) => how,
-                None => return Ok(Stage::Stable),
+                None => return Ok(true),
             },
             DeploymentState::InProgress(how) => how,
             DeploymentState::Failed(why) => {
@@ -151,29 +133,32 @@ impl Progress {
         }
         if failures > 0 && now.running_count == 0 {
             let stopped = self.own_tasks(client, "STOPPED").await?;
-            if let Some(first) = stopped.get(stopped.len().saturating_sub(failures))
-                && (first.stop_code != "EssentialContainerExited"
-                    || self.patience.is_zero()
-                    || failures >= EXITS_MAX && self.began.elapsed() > self.patience)
-            {
-                return Err(cause(client, &format!("{name} does not start"), first).await);
+            if let Some(first) = stopped.get(stopped.len().saturating_sub(failures)) {
+                let rolls_back = self
+                    .service
+                    .deployment_configuration
+                    .deployment_circuit_breaker
+                    .rollback;
+                let earlier = self
+                    .service
+                    .deployments
+                    .iter()
+                    .skip(1)
+                    .find(|it| rolls_back && it.rollout_state == "COMPLETED");
+                let outcome = earlier.map(|it| {
+                    format!(
+                        ", and will be rolled back to {} if it keeps failing",
+                        short(&it.task_definition)
+                    )
+                });
+                let what = format!("{name} does not start{}", outcome.unwrap_or_default());
+                return Err(cause(client, &what, first).await);
             }
         }
-        let health = Vec::from_iter(
-            self.own_tasks(client, "RUNNING")
-                .await?
-                .into_iter()
-                .map(|it| it.health_status),
-        );
-        if health.iter().any(|it| it == "UNHEALTHY") {
+        let running = self.own_tasks(client, "RUNNING").await?;
+        if running.iter().any(|it| it.health_status == "UNHEALTHY") {
             "a new task is running, but its health check fails".clone_into(&mut self.detail);
         }
-        Ok(if now.running_count < now.desired_count {
-            Stage::Pending
-        } else if !health.is_empty() && health.iter().all(|it| it == "HEALTHY") {
-            Stage::Healthy
-        } else {
-            Stage::Started
-        })
+        Ok(false)
     }
 }

@@ -15,10 +15,9 @@ use quorate_services_ecs::ecs::definitions;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::ingress::Address;
 use super::row::Express;
-use super::steps::Steps;
 use super::{definition, network, scaling};
+use crate::steps::Steps;
 
 /// How long a task may take to start listening.
 const GRACE_S: u64 = 120;
@@ -43,20 +42,21 @@ struct GivenNetwork {
 
 struct Deployer<'a, 'r> {
     steps: Steps<'a>,
-    key: &'a ServiceKey,
-    service: Option<&'a Service>,
+    key: &'r ServiceKey,
+    service: Option<&'r Service>,
     row: &'r mut Express,
     request: Request,
 }
 
 /// Creates or updates an Express service. `service` is `None` when creating.
-pub(super) fn run(
-    cx: &Context<'_>,
+pub(super) fn run<'a>(
+    steps: Steps<'a>,
     input: &Input,
     key: &ServiceKey,
     service: Option<&Service>,
     mut record: Record<Express>,
-) -> Result<Intent, Exception> {
+) -> Result<Steps<'a>, Exception> {
+    let cx = steps.cx;
     let (mut request, row): (Request, _) = (input.clone().read()?, &mut record.data);
     row.scaling
         .change(std::mem::take(&mut request.scaling_target))?;
@@ -74,7 +74,7 @@ pub(super) fn run(
         request.tags.clone_from(&service.tags);
     }
     let mut deployer = Deployer {
-        steps: Steps::new(cx),
+        steps,
         key,
         service,
         row,
@@ -89,7 +89,7 @@ pub(super) fn run(
     (record.data.updated_at, record.expires_at) = (cx.now.as_epoch_seconds(), None);
     changes.put(&record);
     steps.apply(Intent::Change(changes.into_command()))?;
-    Ok(steps.finish())
+    Ok(steps)
 }
 
 impl Deployer<'_, '_> {
@@ -203,20 +203,24 @@ impl Deployer<'_, '_> {
         // Two tasks cannot mount a sticky volume at once. After a rollback the old revision is therefore checked on the new path,
         // and its 404 must count as healthy.
         let is_lenient = is_new && is_sticky || url.is_some() && path == "/";
-        let matcher = json!({"HttpCode": if is_lenient { "200-499" } else { "200-399" }});
-        let group = json!({
-            "Protocol": "HTTP", "Port": port, "TargetType": if definition.spec.network_mode == NetworkMode::Awsvpc { "ip" } else { "instance" },
-            "HealthCheckPath": path, "Matcher": matcher, "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
-        });
-        let [serving, idle] = super::ingress::ensure(
+        let is_awsvpc = definition.spec.network_mode == NetworkMode::Awsvpc;
+        let group = crate::ingress::group_settings(is_awsvpc, port, path, is_lenient);
+        let matcher = group["Matcher"].clone();
+        let [serving, idle] = super::route::ensure(
             &mut self.row.ingress,
             &mut self.steps,
             self.key,
-            Address::parse(url.map_or("https://", |it| &it.value))?,
+            url.map(|it| &*it.value),
             group,
         )?;
         let mut target = json!({"targetGroupArn": serving, "containerName": definition::CONTAINER, "containerPort": port});
-        target["advancedConfiguration"] = json!({"alternateTargetGroupArn": idle, "productionListenerRule": self.row.ingress.rule, "roleArn": self.row.role});
+        // ECS requires this role's ARN, but Quorate shifts traffic without assuming the role.
+        let role = self
+            .row
+            .role
+            .given()
+            .map_or_else(|| super::usual_role(self.steps.cx), str::to_owned);
+        target["advancedConfiguration"] = json!({"alternateTargetGroupArn": idle, "productionListenerRule": self.row.ingress.rule, "roleArn": role});
         let changed = if is_new && !is_sticky { idle } else { serving };
         self.steps.write(
             "elasticloadbalancing:ModifyTargetGroup",

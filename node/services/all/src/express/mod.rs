@@ -1,10 +1,10 @@
 //! Express Mode: one call makes a task definition, a service, its route on a shared balancer and its autoscaling.
 
 mod deploy;
-mod ingress;
-mod network;
+pub(crate) mod launch;
+pub(crate) mod network;
+mod route;
 mod scaling;
-mod steps;
 
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
@@ -21,7 +21,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 pub(crate) use self::row::Express;
-use self::steps::Steps;
+use crate::steps::Steps;
 
 /// The service principal that the infrastructure role trusts.
 pub(super) const PRINCIPAL: &str = "ecs.amazonaws.com";
@@ -37,6 +37,28 @@ struct Request {
     infrastructure_role_arn: String,
     service_arn: String,
     include: Vec<String>,
+}
+
+/// The usual ARN of the infrastructure role on AWS. If the role does not exist, the caller's own permissions apply.
+fn usual_role(cx: &Context<'_>) -> String {
+    quorate_aws::arn::global(
+        cx.arn_scope,
+        "iam",
+        "role/ecsInfrastructureRoleForExpressServices",
+    )
+}
+
+fn key(cx: &Context<'_>, cluster: Option<&str>, name: &str) -> Result<ServiceKey, Exception> {
+    let name = name.parse().map_err(|_| {
+        Exception::invalid_parameter(
+            "Service names have up to 255 letters, numbers, hyphens and underscores.",
+        )
+    })?;
+    let cluster = clusters::active(cx, &clusters::named(cx, cluster)?)?;
+    Ok(ServiceKey {
+        cluster: cluster.name.clone(),
+        name,
+    })
 }
 
 fn role(cx: &Context<'_>, arn: &str) -> Option<Caller> {
@@ -112,29 +134,16 @@ pub(super) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
         &request.infrastructure_role_arn,
         ROLE_BYTES_MAX,
     )?;
-    let name = request
-        .service_name
-        .given()
-        .unwrap_or(&derived_id("express", cx.request)[..16])
-        .parse()
-        .map_err(|_| {
-            Exception::invalid_parameter(
-                "Service names have up to 255 letters, numbers, hyphens and underscores.",
-            )
-        })?;
-    let key = ServiceKey {
-        cluster: clusters::active(cx, &clusters::named(cx, request.cluster.as_deref())?)?
-            .name
-            .clone(),
-        name,
-    };
+    let generated = derived_id("express", cx.request);
+    let name = request.service_name.given().unwrap_or(&generated[..16]);
+    let key = key(cx, request.cluster.as_deref(), name)?;
     match cx.state.service(&key).map(|it| it.status) {
         Some(ServiceStatus::Active) => Err(Exception::invalid_parameter(format!(
             "Creation of service was not idempotent. The service {} exists.",
             key.name
         ))),
         _ => deploy::run(
-            cx,
+            Steps::new(cx, &key.cluster),
             &input,
             &key,
             None,
@@ -146,14 +155,24 @@ pub(super) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
                     ..Express::default()
                 },
             ),
-        ),
+        )
+        .map(Steps::finish),
     }
 }
 
 pub(super) fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let (service, record) = active(cx, &input)?;
     earlier(cx).map_or_else(
-        || deploy::run(cx, &input, &service.key, Some(service), record),
+        || {
+            deploy::run(
+                Steps::new(cx, &service.key.cluster),
+                &input,
+                &service.key,
+                Some(service),
+                record,
+            )
+            .map(Steps::finish)
+        },
         Ok,
     )
 }
@@ -164,12 +183,13 @@ fn remove(
     mut record: Record<Express>,
     force: bool,
 ) -> Result<Intent, Exception> {
-    let (mut steps, mut changes) = (Steps::new(cx), Changes::default());
+    let mut steps = Steps::new(cx, &key.cluster);
+    let mut changes = Changes::default();
     steps.remove(
         "application-autoscaling:DeregisterScalableTarget",
         scaling::request(key, json!({})),
     );
-    ingress::remove_rule(&mut record.data.ingress, &mut steps);
+    route::remove(&mut record.data.ingress, &mut steps);
     for group in &record.data.ingress.groups {
         steps.remove(
             "elasticloadbalancing:DeleteTargetGroup",

@@ -2,15 +2,14 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::ids::ClusterName;
-use quorate_resources::ec2::COMPOSE_NETWORK_TAG;
+use quorate_resources::ec2::{COMPOSE_NETWORK_TAG, EXPRESS_SUBNET_TAG};
 use quorate_responses::ec2;
 use serde_json::{Value, json};
 
 use super::row::Network;
-use super::steps::Steps;
+use crate::steps::Steps;
 
-/// The tag of the subnet that is used when there is no default VPC.
-const HOME_TAG: &str = "quorate:express";
+/// The range of the VPC that is created when there is no default VPC.
 const CIDR: &str = "10.254.0.0/16";
 
 fn filters(all: &[(&str, &str)]) -> Value {
@@ -22,19 +21,23 @@ fn tagged(kind: &str, key: &str, value: &str) -> Value {
 }
 
 /// The subnets for a service that names none. The result is never empty.
-fn default_subnets(steps: &mut Steps<'_>) -> Result<Vec<ec2::Subnet>, Exception> {
-    for filter in [&format!("tag:{HOME_TAG}"), "default-for-az"] {
+pub(crate) fn default_subnets(steps: &mut Steps<'_>) -> Result<Vec<ec2::Subnet>, Exception> {
+    for filter in [&format!("tag:{EXPRESS_SUBNET_TAG}"), "default-for-az"] {
         let found: ec2::DescribeSubnetsResult =
             steps.call("ec2:DescribeSubnets", filters(&[(filter, "true")]))?;
         if !found.subnets.is_empty() {
             return Ok(found.subnets);
         }
     }
+    crate::ingress::shared(steps, create_subnet)
+}
+
+fn create_subnet(steps: &mut Steps<'_>) -> Result<Vec<ec2::Subnet>, Exception> {
     let vpc: ec2::CreateVpcResult = steps.call(
         "ec2:CreateVpc",
         json!({"CidrBlock": CIDR, "TagSpecifications": tagged("vpc", "Name", "express")}),
     )?;
-    let created: ec2::CreateSubnetResult = steps.call("ec2:CreateSubnet", json!({"VpcId": vpc.vpc.vpc_id, "CidrBlock": CIDR, "TagSpecifications": tagged("subnet", HOME_TAG, "true")}))?;
+    let created: ec2::CreateSubnetResult = steps.call("ec2:CreateSubnet", json!({"VpcId": vpc.vpc.vpc_id, "CidrBlock": CIDR, "TagSpecifications": tagged("subnet", EXPRESS_SUBNET_TAG, "true")}))?;
     Ok(vec![created.subnet])
 }
 

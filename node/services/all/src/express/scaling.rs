@@ -6,7 +6,7 @@ use quorate_responses::autoscaling;
 use serde_json::{Value, json};
 
 use super::row::{Express, id};
-use super::steps::Steps;
+use crate::steps::Steps;
 
 const POLICY: &str = "express";
 

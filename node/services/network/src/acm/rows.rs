@@ -25,7 +25,7 @@ pub enum Source {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Certificate {
-    pub(super) arn: String,
+    pub arn: String,
     pub source: Source,
     pub names: Vec<String>,
     pub(super) created_at_s: f64,
@@ -84,6 +84,18 @@ pub struct Issued {
 impl Requested {
     pub(super) fn is_by_dns(&self) -> bool {
         self.validation_method.as_deref() == Some("DNS") && self.certificate_authority_arn.is_none()
+    }
+}
+
+impl Certificate {
+    /// Whether the cluster's CA issues the certificate only because no ACME directory was configured.
+    pub fn is_from_default_ca(&self) -> bool {
+        self.source == Source::ClusterCa && self.requested.certificate_authority_arn.is_none()
+    }
+
+    /// Whether its orders depend on a listener on port 80.
+    pub fn needs_http_challenge(&self) -> bool {
+        self.source == Source::Acme && !self.requested.is_by_dns()
     }
 }
 

@@ -2,11 +2,12 @@
 
 use quorate_aws::arn;
 use quorate_resources::ec2::{
-    Address, NatGateway, NetworkAcl, RouteTable, SecurityGroup, Subnet, Vpc,
+    Address, EXPRESS_SUBNET_TAG, NatGateway, NetworkAcl, RouteTable, SecurityGroup, Subnet, Vpc,
 };
 use quorate_services_base::access::{Need, values_at};
 use quorate_services_base::context::Context;
 use quorate_services_base::operation::Operation;
+use quorate_services_base::records::Record;
 use serde_json::{Map, Value};
 
 use super::resource::{Kind, ROUTE_TABLE, VPC};
@@ -26,10 +27,30 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         }
         needs.extend(ids.iter().map(|id| existing(cx, operation.action(), id)));
     }
+    // Whoever creates the first Express service also creates its subnet, if there is no default subnet.
+    let is_chosen = |it: Record<Subnet>| {
+        it.data.default_for_az || it.tags.iter().any(|tag| tag.key == EXPRESS_SUBNET_TAG)
+    };
+    if operation.name == "CreateSubnet"
+        && values_at(input, "TagSpecifications.Tags.Key")
+            .iter()
+            .any(|it| it == EXPRESS_SUBNET_TAG)
+        && Record::list(cx.state, "").any(is_chosen)
+    {
+        needs.push(to_choose_express_subnets(cx));
+    }
     for need in &mut needs {
         need.keys.add("ec2:Region", &cx.arn_scope.region);
     }
     needs
+}
+
+/// [`EXPRESS_SUBNET_TAG`] decides where the services of all clusters run, so it needs a right on all subnets.
+pub(super) fn to_choose_express_subnets(cx: &Context<'_>) -> Need {
+    Need::new(
+        "ec2:ModifySubnetAttribute",
+        arn::regional(cx.arn_scope, super::NAME, "subnet/*"),
+    )
 }
 
 /// The resources that a member stands for, as its handler finds them.
@@ -63,7 +84,7 @@ fn ids(cx: &Context<'_>, member: &str, input: &Map<String, Value>) -> Vec<String
     }
 }
 
-fn existing(cx: &Context<'_>, action: String, id: &str) -> Need {
+pub(super) fn existing(cx: &Context<'_>, action: String, id: &str) -> Need {
     let Some(kind) = Kind::of_id(id) else {
         return Need::new(action, "*");
     };

@@ -183,7 +183,14 @@ fn group_peer(cx: &Context<'_>, group: &Group, id: Option<&str>) -> Result<Peer,
         cx,
         id.ok_or_else(|| Exception::unsupported("A referenced group without GroupId"))?,
     )?;
-    if peer.references != group.references {
+    // The shared load balancer serves all VPCs.
+    let mut balancers = cx
+        .state
+        .table()
+        .referrers_of_kind(&peer.key, quorate_core::balancing::rows::BALANCER);
+    if peer.references != group.references
+        && !balancers.any(|it| crate::elbv2::rows::is_shared(&it.key))
+    {
         return Err(error(
             GROUP.of.not_found,
             "You have specified two resources that belong to different networks.",

@@ -4,6 +4,8 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::check_list;
 use quorate_aws::paging::Paging;
 use quorate_resources::Empty;
+use quorate_resources::ec2::{COMPOSE_NETWORK_TAG, EXPRESS_SUBNET_TAG};
+use quorate_services_base::access;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Unparsed};
 use quorate_services_base::request::error;
@@ -33,7 +35,21 @@ fn change(
         let kind = Kind::of_id(id)
             .ok_or_else(|| error("InvalidID", format!("The ID '{id}' is not valid")))?;
         let mut record = kind.get(cx, id)?;
+        let before = record.tags.clone();
         edit(&mut record)?;
+        let is_changed = |key: &str| {
+            before.iter().find(|it| it.key == key) != record.tags.iter().find(|it| it.key == key)
+        };
+        // The tag lets the tasks of other VPCs into the group.
+        if kind.name() == "security-group" && is_changed(COMPOSE_NETWORK_TAG) {
+            access::check(
+                cx,
+                super::needs::existing(cx, "ec2:AuthorizeSecurityGroupIngress".to_owned(), id),
+            )?;
+        }
+        if kind.name() == "subnet" && is_changed(EXPRESS_SUBNET_TAG) {
+            access::check(cx, super::needs::to_choose_express_subnets(cx))?;
+        }
         changes.put(&record);
     }
     Ok(Empty {})

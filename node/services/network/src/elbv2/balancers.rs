@@ -26,7 +26,8 @@ use super::settings::Settings;
 use super::types::*;
 
 const SUBNETS_MAX: usize = 16;
-const GROUPS_MAX: usize = 5;
+/// The maximum number of security groups on a load balancer.
+pub const SECURITY_GROUPS_MAX: usize = 5;
 const ID_MAX_BYTES: usize = 255;
 /// The maximum number of problems that a balancer's state lists.
 const PROBLEMS_SHOWN: usize = 10;
@@ -191,7 +192,7 @@ fn place(
 }
 
 fn attach(cx: &Context<'_>, groups: Vec<String>, balancer: &mut Balancer) -> Result<(), Exception> {
-    check_ids(&groups, GROUPS_MAX, "security groups")?;
+    check_ids(&groups, SECURITY_GROUPS_MAX, "security groups")?;
     if let Some(unknown) = groups
         .iter()
         .find(|id| network::vpc_of_group(cx.state, id).is_none())

@@ -22,6 +22,8 @@ const LISTENERS_MAX: usize = 50;
 /// A network balancer can have more listeners than on AWS, because Compose files publish ranges of ports.
 const NETWORK_LISTENERS_MAX: usize = 2 * quorate_resources::extensions::PORTS_MAX;
 const CERTIFICATES_MAX: usize = 25;
+/// On a shared balancer, each rule can have its own certificate.
+const SHARED_CERTIFICATES_MAX: usize = 1000;
 const DEFAULT_POLICY: &str = "ELBSecurityPolicy-2016-08";
 const ALPN_POLICIES: [&str; 5] = [
     "HTTP1Only",
@@ -383,7 +385,11 @@ fn change_certificates(
         more.extend(is_added.then_some(given));
         rows::check_limit(
             more.len(),
-            CERTIFICATES_MAX,
+            if rows::is_shared(&listener.key) {
+                SHARED_CERTIFICATES_MAX
+            } else {
+                CERTIFICATES_MAX
+            },
             "TooManyCertificatesException",
             "further certificates on a listener",
         )?;

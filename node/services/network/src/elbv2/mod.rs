@@ -21,7 +21,8 @@ use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
-pub use self::balancers::impaired;
+pub use self::balancers::{SECURITY_GROUPS_MAX, impaired};
+pub use self::ports::{GATEWAY_PORTS, names_of_others};
 pub use self::rows::{balancers_of, find};
 pub use self::rules::listener_of_default;
 

@@ -23,7 +23,7 @@ use crate::route53::rows::zones;
 
 /// Tasks reach an internal balancer at a fixed address, and that traffic is translated to one of these ports on an ingress instance. These
 /// ports are below the ephemeral ports, and below the ports that tasks get.
-const GATEWAY_PORTS: Range<u16> = 28_000..29_000;
+pub const GATEWAY_PORTS: Range<u16> = 28_000..29_000;
 
 /// All balancers with their listeners.
 pub(super) struct Ports(Vec<(Record<LoadBalancer>, Vec<Record<Listener>>)>);
@@ -231,6 +231,17 @@ impl Ports {
         }
         found
     }
+}
+
+/// The host names and patterns that lead to any balancer except `own`.
+pub fn names_of_others(cx: &Context<'_>, own: &quorate_core::table::RowKey) -> Vec<String> {
+    let ports = Ports::of(cx);
+    let records = ports.record_names(&zones(cx.state));
+    let others = ports.0.iter().filter(|(one, _)| one.key != *own);
+    others
+        .flat_map(|(one, all)| names_of(cx, (one, all), &records, false))
+        .map(|name| name.pattern)
+        .collect()
 }
 
 /// Whether `other` can take requests from `own`. An internal balancer never takes requests from a public balancer.

@@ -83,6 +83,15 @@ pub(super) fn balancer_key(key: &RowKey) -> RowKey {
     )
 }
 
+/// Whether a balancer, a listener or a rule belongs to a balancer that all clusters share.
+pub(crate) fn is_shared(key: &RowKey) -> bool {
+    let name = key.id.split('/').nth(1).unwrap_or_default();
+    matches!(
+        name.strip_prefix(quorate_resources::elbv2::SHARED_BALANCER),
+        Some("" | "-internal")
+    )
+}
+
 /// The balancers that forward to a group, without repeats.
 pub fn balancers_of(state: &quorate_core::State, group: &RowKey) -> Vec<RowKey> {
     let referrers = [LISTENER, RULE]
@@ -198,6 +207,12 @@ pub(super) fn needs(
     operation: &Operation,
     input: &Map<String, Value>,
 ) -> Vec<Need> {
+    if operation.name == "DescribeTargetHealth"
+        && let Some(arn) = input.get("TargetGroupArn").and_then(Value::as_str)
+        && let Some(group) = rows::key(arn)
+    {
+        return vec![Need::new(operation.action(), "*").owned(cx.state, &group)];
+    }
     let resolve = |action: String, given: &str| {
         let kind = match input.get("Type").and_then(Value::as_str) {
             _ if operation.name == "CreateTargetGroup" => "targetgroup",

@@ -40,7 +40,8 @@ impl Settings {
             .unwrap_or_default()
     }
 
-    pub(super) fn domain(&self) -> &str {
+    /// The domain under which new load balancers get their DNS names.
+    pub fn domain(&self) -> &str {
         self.domain.as_deref().unwrap_or(DEFAULT_DOMAIN)
     }
 }

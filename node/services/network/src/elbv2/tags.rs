@@ -6,6 +6,8 @@ use quorate_aws::exception::Exception;
 use quorate_core::balancing::rows::{BALANCER, GROUP, LISTENER, RULE, key};
 use quorate_resources::Empty;
 use quorate_resources::elbv2::{ADDRESS_TAG, LoadBalancer};
+use quorate_resources::shared_ports::HOSTNAMES_TAG;
+use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Unparsed};
 use quorate_services_base::tags::{TagItem, pairs};
@@ -15,6 +17,11 @@ use super::rows;
 use super::types::*;
 
 const RESOURCES_MAX: usize = 20;
+/// The tags that steer a balancer's traffic, each with the action that changing it needs.
+const STEERING: [(&str, &str); 2] = [
+    (HOSTNAMES_TAG, "elasticloadbalancing:CreateListener"),
+    (rows::FLOATING_TAG, "elasticloadbalancing:SetSubnets"),
+];
 
 fn requested(cx: &Context<'_>, arns: &[String]) -> Result<Vec<Record<Unparsed>>, Exception> {
     rows::check_limit(
@@ -55,6 +62,13 @@ fn change(
             continue;
         }
         let mut balancer = rows::find::<LoadBalancer>(cx, arn)?;
+        for (key, action) in STEERING {
+            if balancer.tags.iter().find(|it| it.key == key)
+                != record.tags.iter().find(|it| it.key == key)
+            {
+                access::check(cx, Need::new(action, arn).tagged(Some(&balancer.tags)))?;
+            }
+        }
         balancer.tags = record.tags;
         let before = balancer.data.floating_address;
         apply_tags(cx, &mut balancer)?;

@@ -1,4 +1,4 @@
-//! The image and the task definition of `quorate launch`.
+//! The image and the request of `quorate launch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,18 +6,16 @@ use std::path::{Path, PathBuf};
 use quorate_agent::ImageFacts;
 use quorate_client::Client;
 use quorate_compose::{Build, repository_part};
-use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
-use quorate_responses::{ecs, secrets};
-use serde_json::{Value, json};
+use quorate_responses::{admin, secrets};
+use serde_json::json;
 
-use super::{LaunchArgs, say};
+use super::LaunchArgs;
 use crate::commands::image::{self, build, push};
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
 /// If an image exposes several ports, the first match in this list is assumed to serve HTTP.
 const USUAL_PORTS: [u16; 5] = [80, 8080, 8000, 3000, 5000];
-const RESERVED_MIB: u32 = 64;
 
 fn invalid(what: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, what.into())
@@ -67,6 +65,28 @@ impl LaunchArgs {
             .ok_or_else(|| invalid("name the service with --name"))
     }
 
+    /// The repository is `launch/NAME` for the default cluster, and `CLUSTER/launch/NAME` for other clusters. A key that may push
+    /// to only one of the two repositories uses that repository.
+    async fn repository(&self, client: &Client, name: &str) -> String {
+        let cluster = crate::render::short(&self.cluster);
+        let plain = format!("launch/{}", repository_part(name));
+        let mut names = [format!("{}/{plain}", repository_part(cluster)), plain];
+        if cluster == "default" {
+            names.reverse();
+        }
+        for name in &names {
+            let call = json!({"service": "ecr", "operation": "PutImage", "input": {"repositoryName": name}});
+            let verdict = client
+                .call_quorate("DescribeAccess", call)
+                .await
+                .and_then(Typed::typed::<admin::AccessVerdict>);
+            if !verdict.is_ok_and(|it| !it.allowed) {
+                return name.clone();
+            }
+        }
+        names[0].clone()
+    }
+
     /// Builds, pulls or pushes the image as needed. `quorate dev` shares the local Docker engine, so a local image is not pushed to it.
     async fn image(
         &self,
@@ -74,10 +94,8 @@ impl LaunchArgs {
         name: &str,
         is_dev: bool,
     ) -> Result<(String, ImageFacts), Failure> {
-        let (repository, mut image) = (
-            format!("launch/{}", repository_part(name)),
-            self.source.clone(),
-        );
+        let repository = self.repository(client, name).await;
+        let mut image = self.source.clone();
         if let Some(context) = self.directory()? {
             let sources = Build {
                 repository: repository.clone(),
@@ -141,7 +159,7 @@ impl LaunchArgs {
     }
 
     /// Resolves `--secret`. Each reference includes the secret's version, so that a new value changes the definition.
-    async fn secrets(&self, client: &Client) -> Result<Vec<Value>, Failure> {
+    async fn secrets(&self, client: &Client) -> Result<Vec<(String, String)>, Failure> {
         let mut all = Vec::new();
         for given in &self.secret {
             let (name, id) = given.split_once('=').unwrap_or((given, given));
@@ -154,118 +172,58 @@ impl LaunchArgs {
                         .next("give the name of a secret, not its value: see `quorate secret ls`")
                 })?
                 .typed()?;
-            all.push(
-                json!({"name": name, "valueFrom": format!("{}:::{}", found.arn, found.version_id)}),
-            );
+            all.push((
+                name.to_owned(),
+                format!("{}:::{}", found.arn, found.version_id),
+            ));
         }
         Ok(all)
     }
 
-    /// Maps container paths to volume names. The service's existing volumes are kept, so that a forgotten flag loses no data.
-    fn volumes(
-        &self,
-        name: &str,
-        declared: &[String],
-        before: &[ecs::MountPoint],
-    ) -> Result<BTreeMap<String, String>, Failure> {
-        let mut all = BTreeMap::from_iter(
-            before
-                .iter()
-                .map(|it| (it.container_path.clone(), it.source_volume.clone())),
-        );
-        for given in self.volume.iter().chain(declared) {
-            let (own, path) = given
-                .trim_end_matches('/')
-                .split_once(':')
-                .unwrap_or(("", given.trim_end_matches('/')));
-            if !path.starts_with('/') || path.contains(':') || own.contains(['/', '.', '~']) {
-                return Err(
-                    invalid(format!("--volume {given}: expected /PATH or NAME:/PATH"))
-                        .next("`quorate up` can mount local directories"),
-                );
-            }
-            let volume = all
-                .entry(path.to_owned())
-                .or_insert_with(|| format!("{name}_{}", repository_part(path)));
-            if !own.is_empty() {
-                own.clone_into(volume);
-            }
-        }
-        match all.keys().next() {
-            Some(path) if self.count > 1 => Err(invalid(format!(
-                "--count must be 1, because the data of {path} is on one machine"
-            ))),
-            _ => Ok(all),
-        }
-    }
-
-    /// Builds the task definition. Under `quorate dev` it uses bridge mode, because there may be no task network.
-    pub(super) async fn definition(
+    /// Prepares the image, and translates the flags.
+    pub(super) async fn request(
         &self,
         client: &Client,
         name: &str,
-        before: &ecs::TaskDefinition,
-        is_dev: bool,
-    ) -> Result<Value, Failure> {
-        let (mut variables, secrets, old) = (
-            self.variables()?,
-            self.secrets(client).await?,
-            before
-                .container_definitions
-                .first()
-                .cloned()
-                .unwrap_or_default(),
-        );
+    ) -> Result<admin::LaunchRequest, Failure> {
+        let environment = self.variables()?;
+        let secrets = self.secrets(client).await?;
+        let is_dev = crate::dev::defaults::is_dev(client);
         let is_process = crate::dev::defaults::is_dev_without_docker(client, &self.cluster).await;
         let (image, facts) = match is_process {
             true => self.image_of_process()?,
             false => self.image(client, name, is_dev).await?,
         };
-        let port = match self
+        let container_port = match self
             .container_port
-            .or_else(|| variables.get("PORT")?.parse().ok())
+            .or_else(|| environment.get("PORT")?.parse().ok())
         {
             Some(given) => given,
             None => exposed_port(&facts.ports)?.unwrap_or(USUAL_PORTS[0]),
         };
-        // The agent sets PORT to the host port of a process.
-        if !is_process {
-            variables
-                .entry("PORT".to_owned())
-                .or_insert_with(|| port.to_string());
-        }
-        let mounts = self.volumes(name, &facts.volumes, &old.mount_points)?;
-        say(&format!(
-            "port {port}{}",
-            String::from_iter(
-                mounts
-                    .iter()
-                    .map(|(path, volume)| format!("; {path} is kept in the volume {volume}"))
-            )
-        ));
-        let sticky =
-            json!({"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}});
-        let mut labels = BTreeMap::from([(REQUIRE_MOUNTS_LABEL, "true".to_owned())]);
-        labels.extend(facts.local_id.map(|id| (image::LOCAL_ID_LABEL, id)));
-        let container = json!({
-            "name": "Main", "image": image, "command": self.command, "portMappings": [{"name": "main", "containerPort": port}], "secrets": secrets,
-            "memory": self.memory, "memoryReservation": self.memory.is_none().then_some(RESERVED_MIB), "stopTimeout": 10,
-            "environment": Vec::from_iter(variables.iter().map(|(name, value)| json!({"name": name, "value": value}))),
-            "mountPoints": Vec::from_iter(mounts.iter().map(|(path, volume)| json!({"containerPath": path, "sourceVolume": volume}))),
-            "dockerLabels": labels,
-        });
-        let volumes = Vec::from_iter(
-            BTreeSet::from_iter(mounts.values())
-                .iter()
-                .map(|it| json!({"name": it, "dockerVolumeConfiguration": sticky})),
-        );
-        let mode = match &*before.network_mode {
-            "" if is_dev => "bridge",
-            "" => "awsvpc",
-            kept => kept,
-        };
-        Ok(
-            json!({"family": format!("{}-{name}", crate::render::short(&self.cluster)), "networkMode": mode, "containerDefinitions": [container], "volumes": volumes}),
-        )
+        Ok(admin::LaunchRequest {
+            cluster: Some(self.cluster.clone()),
+            service: name.to_owned(),
+            image,
+            command: self.command.clone(),
+            container_port,
+            environment,
+            secrets,
+            docker_labels: BTreeMap::from_iter(
+                facts
+                    .local_id
+                    .map(|id| (image::LOCAL_ID_LABEL.to_owned(), id)),
+            ),
+            volumes: self.volume.iter().cloned().chain(facts.volumes).collect(),
+            memory: self.memory,
+            count: self.count,
+            health_path: self.health_path.clone(),
+            host: self.host.clone(),
+            port: self.port,
+            tls: self.tls,
+            is_dev,
+            force: self.force,
+            must_be_new: false,
+        })
     }
 }

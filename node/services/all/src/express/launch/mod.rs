@@ -1,0 +1,279 @@
+//! LaunchService, which `quorate launch` and the console's form call. It registers a task definition and creates or updates an
+//! Express service in one write, and each step is authorized as the ECS call that it stands for.
+
+mod definition;
+
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::ids::ServiceKey;
+use quorate_core::state::{Rollout, Service, TaskDefinition};
+use quorate_resources::elbv2::{Rule, URL_TAG};
+use quorate_responses::admin::{LaunchRequest, Launched};
+use quorate_responses::ecs;
+use quorate_services_base::access::{self, Need};
+use quorate_services_base::context::{Context, Intent, json_body};
+use quorate_services_base::records::Record;
+use quorate_services_ecs::ecs::definitions;
+use quorate_services_identity::iam::task_roles::pass_role_to;
+use serde_json::{Value, json};
+
+use super::{Express, deploy, route, row};
+use crate::ingress::operations::{self, finish, service_of, usage};
+use crate::ingress::{Address, by_arn};
+use crate::steps::Steps;
+
+/// The balancer's HTTP port under `quorate dev`. The HTTPS port is the next port.
+const DEV_PORT: u16 = 6578;
+
+fn express_operation(exists: bool) -> &'static str {
+    if exists {
+        "UpdateExpressGatewayService"
+    } else {
+        "CreateExpressGatewayService"
+    }
+}
+
+/// The permissions for the call. `own` is the need for the action `quorate:LaunchService`.
+pub(crate) fn needs(cx: &Context<'_>, own: Need) -> Vec<Need> {
+    let named = cx.arn_scope.parse_service(&own.resource).ok();
+    let key = named.and_then(|it| {
+        Some(ServiceKey {
+            cluster: it.cluster?,
+            name: it.id,
+        })
+    });
+    let mut needs = operations::needs_as(
+        cx,
+        express_operation(service_of(cx, &own.resource).is_some()),
+        own,
+    );
+    needs[0].keys.add("ecs:privileged", "false");
+    if let Some(key) = key {
+        let revisions = format!("task-definition/{}:*", definition::family(cx.state, &key));
+        needs[0].keys.add(
+            "ecs:task-definition",
+            quorate_aws::arn::regional(cx.arn_scope, "ecs", &revisions),
+        );
+    }
+    needs
+}
+
+fn address_of(service: &Service) -> Option<Address> {
+    let tag = service.tags.iter().find(|it| it.key == URL_TAG);
+    Address::parse(tag.map_or(route::DEFAULT_URL, |it| &it.value))
+}
+
+/// Each part of the URL that the request omits stays as it is. A new scheme gets its default port.
+fn address(request: &LaunchRequest, before: Option<&Address>) -> Result<Address, Exception> {
+    let has_tls = request
+        .tls
+        .unwrap_or(request.port != Some(80) && before.is_some_and(|it| it.has_tls));
+    let host = request.host.as_deref().or(before.map(|it| &*it.host));
+    let port = request
+        .port
+        .or(before.filter(|it| it.has_tls == has_tls).map(|it| it.port))
+        .or(request.is_dev.then_some(DEV_PORT + u16::from(has_tls)));
+    operations::address(has_tls, host.unwrap_or_default(), port)
+}
+
+fn register(steps: &mut Steps<'_>, body: &Value) -> Result<TaskDefinition, Exception> {
+    let registered: ecs::DescribeTaskDefinitionResponse =
+        steps.call("ecs:RegisterTaskDefinition", body.clone())?;
+    definitions::usable(
+        &steps.current(),
+        &registered.task_definition.task_definition_arn,
+    )
+    .cloned()
+}
+
+/// What a request asks for, after all defaults.
+struct Wanted<'a> {
+    key: &'a ServiceKey,
+    address: Address,
+    definition: Value,
+    health_path: &'a str,
+    count: u64,
+}
+
+fn parse(input: Input) -> Result<LaunchRequest, Exception> {
+    let request: LaunchRequest = input.read()?;
+    if request.container_port == 0
+        || request.count == Some(0)
+        || request.environment.contains_key("")
+    {
+        return Err(usage(
+            "The container port and the count must be at least 1, and each variable needs a name.",
+        ));
+    }
+    Ok(request)
+}
+
+/// Handles LaunchService.
+pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let request = parse(input)?;
+    let key = super::key(cx, request.cluster.as_deref(), &request.service)?;
+    let service_arn = cx.arn_scope.service(&key);
+    let service = service_of(cx, &service_arn);
+    let record = service.and_then(|it| Express::of(cx.state, it));
+    let is_retry = super::earlier(cx).is_some();
+    if service.is_some() && (record.is_none() || request.must_be_new && !is_retry) {
+        let why = if record.is_none() {
+            ", and `quorate launch` did not create it"
+        } else {
+            ""
+        };
+        return Err(usage(format!(
+            "The service {} already exists{why}. Choose another name, or use `quorate deploy`.",
+            key.name
+        )));
+    }
+    let before =
+        definition::document(service.and_then(|it| cx.state.definition(&it.primary()?.definition)));
+    let volumes = definition::mounts(cx.state, &key, &request, &before)?;
+    let wanted = Wanted {
+        key: &key,
+        address: address(&request, service.and_then(address_of).as_ref())?,
+        definition: definition::build(cx.state, &key, &request, &volumes, &before),
+        health_path: request.health_path.as_deref().unwrap_or("/"),
+        count: request.count.unwrap_or(1).into(),
+    };
+    // A trial registration gives the definition in the form in which it is stored.
+    let after = definition::document(Some(&register(
+        &mut Steps::new(cx, &key.cluster),
+        &wanted.definition,
+    )?));
+    let operation = crate::find("ecs", express_operation(service.is_some()))?;
+    let cx = Context {
+        operation: operation.name,
+        model: operation.model(),
+        ..*cx
+    };
+    let mut steps = Steps::new(&cx, &key.cluster);
+    let mut removed = definition::removed(&before, &after);
+    let mut deploys = is_retry || request.force || before != after;
+    if let Some((service, record)) = service.zip(record.as_ref()) {
+        deploys |= !wanted.is_running(&steps, service, &record.data);
+        removed.extend(reset_settings(&request, service, &record.data));
+    }
+    if deploys && !is_retry {
+        steps = wanted.deploy(steps, service, record)?;
+    }
+    let service = steps
+        .state
+        .service(&key)
+        .ok_or_else(Exception::service_not_found)?;
+    let response = Launched {
+        url: Express::of(&steps.state, service)
+            .map(|it| it.data.ingress.url)
+            .unwrap_or_default(),
+        service_arn,
+        task_definition: service
+            .primary()
+            .map(|it| it.definition.to_string())
+            .unwrap_or_default(),
+        deploys,
+        volumes,
+        removed,
+    };
+    Ok(finish(steps, &response))
+}
+
+fn health_path<'a>(service: &Service, row: &'a Express) -> &'a str {
+    &service
+        .primary()
+        .map_or(&row.newest, |it| row.settings_of(it.id))
+        .health_check_path
+}
+
+/// The service's settings that return to their defaults because the request omits them.
+fn reset_settings(request: &LaunchRequest, service: &Service, row: &Express) -> Vec<String> {
+    let mut all = Vec::new();
+    let path = health_path(service, row);
+    if request.health_path.is_none() && path != "/" {
+        all.push(format!("the health check path {path}"));
+    }
+    if request.count.is_none() && service.spec.desired_count > 1 {
+        all.push(format!(
+            "all but one of the {} tasks",
+            service.spec.desired_count
+        ));
+    }
+    if row.scaling.min_task_count != row.scaling.max_task_count {
+        all.push("autoscaling".to_owned());
+    }
+    all
+}
+
+impl Wanted<'_> {
+    /// Compares everything but the task definition.
+    fn is_running(&self, steps: &Steps<'_>, service: &Service, row: &Express) -> bool {
+        service
+            .primary()
+            .is_some_and(|it| it.rollout != Rollout::Failed)
+            && service.spec.desired_count > 0
+            && [row.scaling.min_task_count, row.scaling.max_task_count] == [self.count; 2]
+            && health_path(service, row) == self.health_path
+            && address_of(service).as_ref() == Some(&self.address)
+            && self.address.or_host(&row.ingress.host).url() == row.ingress.url
+            && by_arn::<Rule>(&steps.state, &row.ingress.rule).is_some()
+            && !route::lacks_certificate(&row.ingress, steps)
+    }
+
+    fn deploy<'a>(
+        &self,
+        mut steps: Steps<'a>,
+        service: Option<&Service>,
+        record: Option<Record<Express>>,
+    ) -> Result<Steps<'a>, Exception> {
+        let cx = steps.cx;
+        let arn = cx.arn_scope.service(self.key);
+        let tags = json!([{"key": URL_TAG, "value": self.address.url()}]);
+        if service.is_some_and(|it| address_of(it).as_ref() != Some(&self.address)) {
+            // The tag needs rights on the balancer because a later update would apply it. Here the same write checks and applies it.
+            let principals = steps.principals.clone();
+            if steps.manages_network {
+                steps.principals.clear();
+            }
+            steps.write("ecs:TagResource", json!({"resourceArn": arn, "tags": tags}))?;
+            steps.principals = principals;
+        }
+        // A caller who manages the network does not need the infrastructure role, and gets it only with the right to pass it.
+        let role = Some(super::usual_role(cx)).filter(|it| {
+            !steps.manages_network
+                || access::check(
+                    cx,
+                    pass_role_to(cx.state, cx.arn_scope, it, super::PRINCIPAL),
+                )
+                .is_ok()
+        });
+        let mut body = match service {
+            Some(_) => json!({"serviceArn": arn}),
+            None => {
+                json!({"cluster": self.key.cluster, "serviceName": self.key.name, "tags": tags, "infrastructureRoleArn": role})
+            }
+        };
+        body["taskDefinitionArn"] = cx
+            .arn_scope
+            .definition(&register(&mut steps, &self.definition)?.id)
+            .into();
+        body["healthCheckPath"] = self.health_path.into();
+        body["scalingTarget"] = json!({"minTaskCount": self.count, "maxTaskCount": self.count});
+        let operation = crate::find("ecs", cx.operation)?;
+        let input = operation.input(&json_body(&body))?;
+        if let Some(denial) = access::authorize(&steps.current(), operation, &input).denial {
+            return Err(denial);
+        }
+        let record = record.unwrap_or_else(|| {
+            Record::upsert(
+                cx.state,
+                &row::id(self.key),
+                Express {
+                    role: role.unwrap_or_default(),
+                    ..Express::default()
+                },
+            )
+        });
+        let tagged = service.and(steps.state.service(self.key)).cloned();
+        deploy::run(steps, &input, self.key, tagged.as_ref(), record)
+    }
+}

@@ -1,0 +1,282 @@
+//! The service's end of a route: its target group, and the security group rule that admits the balancer.
+
+use quorate_aws::exception::Exception;
+use quorate_core::State;
+use quorate_core::ids::ServiceKey;
+use quorate_resources::ec2::{DEFAULT_GROUP, Peer, SecurityGroup, SecurityGroupRule, Vpc};
+use quorate_resources::elbv2::{TargetGroup, TargetType};
+use quorate_responses::{ec2, elbv2};
+use quorate_services_base::ownership;
+use quorate_services_base::records::Record;
+use serde_json::{Value, json};
+
+use super::listeners::{self, Balancer};
+use super::{Address, Route, claims, in_use, shared, unique_name};
+use crate::express::network::default_subnets;
+use crate::steps::Steps;
+
+/// The name of the shared balancer's security group.
+const BALANCER_GROUP: &str = "quorate-load-balancer";
+
+type Group = Record<SecurityGroup>;
+
+/// A port on which a service serves HTTP. The service need not exist yet.
+pub(crate) struct Backend<'a> {
+    pub(crate) service: &'a ServiceKey,
+    pub(crate) is_awsvpc: bool,
+    pub(crate) container_port: u16,
+    /// Without a path, an existing target group keeps its health check, and a new group accepts any status below 500 for `/`.
+    pub(crate) health_path: Option<&'a str>,
+    /// The tasks' security groups. The first known group gets the rule that admits the balancer.
+    pub(crate) security_groups: &'a [String],
+}
+
+/// Leads `url` to the backend, also if it led to another port of the service. Returns the ARN of the target group, which the caller
+/// must add to the service.
+pub(crate) fn expose(
+    steps: &mut Steps<'_>,
+    backend: &Backend<'_>,
+    url: &str,
+) -> Result<String, Exception> {
+    let address = Address::parse(url)
+        .filter(|it| !it.host.is_empty())
+        .ok_or_else(|| {
+            Exception::invalid_parameter(format!(
+                "The URL {url:.300} must be http://HOST[:PORT] or https://HOST[:PORT]."
+            ))
+        })?;
+    backend.expose(steps, &address, &[])
+}
+
+/// The input of CreateTargetGroup, without the name. A lenient health check accepts any status below 500.
+pub(crate) fn group_settings(is_awsvpc: bool, port: u16, path: &str, is_lenient: bool) -> Value {
+    json!({
+        "Protocol": "HTTP", "Port": port, "TargetType": target_type(is_awsvpc),
+        "HealthCheckPath": path, "Matcher": {"HttpCode": if is_lenient { "200-499" } else { "200-399" }},
+        "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
+    })
+}
+
+fn target_type(is_awsvpc: bool) -> TargetType {
+    if is_awsvpc {
+        TargetType::Ip
+    } else {
+        TargetType::Instance
+    }
+}
+
+impl Backend<'_> {
+    /// The route takes the address from the service's other target groups, except from those in `kept`.
+    pub(super) fn expose(
+        &self,
+        steps: &mut Steps<'_>,
+        address: &Address,
+        kept: &[&str],
+    ) -> Result<String, Exception> {
+        let arn = steps.cx.arn_scope.service(self.service);
+        let name_of = |kind: TargetType, port: u16| {
+            unique_name(self.service.name.as_str(), &format!("{arn} {kind} {port}"))
+        };
+        let name = name_of(target_type(self.is_awsvpc), self.container_port);
+        let balancer = listeners::balancer(steps, false)?;
+        let group = self.target_group(steps, &name)?;
+        let replaces = Vec::from_iter(
+            Record::<TargetGroup>::list(&steps.state, name.trim_end_matches(|it| it != '-'))
+                .filter(|it| {
+                    it.data.target_group_name == name_of(it.data.target_type, it.data.port)
+                        && self.may_use(steps, it)
+                })
+                .map(|it| it.data.target_group_arn)
+                .filter(|it| !kept.contains(&it.as_str())),
+        );
+        let route = Route {
+            service: self.service,
+            balancer: &balancer,
+            address,
+            group: &group,
+            alternate: None,
+            replaces: &replaces,
+            redirects: true,
+        };
+        route.ensure(steps)?;
+        if self.is_awsvpc {
+            self.admit(steps, &balancer)?;
+        }
+        Ok(group)
+    }
+
+    /// A target group's name has a short hash, so the name alone does not prove whose group it is.
+    fn may_use(&self, steps: &Steps<'_>, group: &Record<TargetGroup>) -> bool {
+        !claims::is_limited(steps, "ModifyTargetGroup", &group.data.target_group_arn)
+            || claims::clusters_of(&steps.state, &group.key)
+                .iter()
+                .all(|it| *it == self.service.cluster)
+    }
+
+    fn target_group(&self, steps: &mut Steps<'_>, name: &str) -> Result<String, Exception> {
+        let mut body = group_settings(
+            self.is_awsvpc,
+            self.container_port,
+            self.health_path.unwrap_or("/"),
+            self.health_path.is_none(),
+        );
+        let Some(found) = Record::<TargetGroup>::list(&steps.state, &format!("{name}/")).last()
+        else {
+            body["Name"] = name.into();
+            let mut created: elbv2::DescribeTargetGroupsOutput =
+                steps.call("elasticloadbalancing:CreateTargetGroup", body)?;
+            return Ok(created
+                .target_groups
+                .pop()
+                .unwrap_or_default()
+                .value
+                .target_group_arn);
+        };
+        if !self.may_use(steps, &found) {
+            return Err(in_use(format!(
+                "The target group {name} belongs to another cluster. Rename the service."
+            )));
+        }
+        let group = found.data;
+        let codes = group.matcher.and_then(|it| it.http_code);
+        let is_current = group.health_check_path.as_deref() == self.health_path
+            && codes.as_deref() == body["Matcher"]["HttpCode"].as_str();
+        if self.health_path.is_some() && !is_current {
+            steps.write("elasticloadbalancing:ModifyTargetGroup", json!({"TargetGroupArn": group.target_group_arn, "HealthCheckPath": self.health_path, "Matcher": body["Matcher"]}))?;
+        }
+        Ok(group.target_group_arn)
+    }
+
+    /// Lets the balancer reach the container's port. A security group that the cluster does not know filters nothing.
+    pub(crate) fn admit(
+        &self,
+        steps: &mut Steps<'_>,
+        balancer: &Balancer,
+    ) -> Result<(), Exception> {
+        let Some(group) = self
+            .security_groups
+            .iter()
+            .find_map(|id| Group::get(&steps.state, id))
+        else {
+            return Ok(());
+        };
+        let port = self.container_port;
+        let admits = |state: &State, sources: &[String]| {
+            has_rule(
+                state,
+                &group,
+                port,
+                |peer| matches!(peer, Peer::ReferencedGroupInfo(it) if sources.contains(&it.group_id)),
+            )
+        };
+        if admits(&steps.state, &balancer.data.security_groups) {
+            return Ok(());
+        }
+        let source = balancer_group(steps, balancer, &group.data.vpc_id)?;
+        if admits(&steps.state, std::slice::from_ref(&source)) {
+            return Ok(());
+        }
+        // Tasks of any cluster can be in a default group without naming it.
+        let is_common = group.data.group_name == DEFAULT_GROUP
+            && ownership::of_row(&steps.state, &group.key).is_none();
+        let is_own = !is_common
+            && claims::clusters_of(&steps.state, &group.key)
+                .iter()
+                .eq([&self.service.cluster]);
+        let manages_network = steps.manages_network;
+        steps.manages_network &= is_own;
+        let rule = json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "UserIdGroupPairs": [{"GroupId": source}]});
+        let result = steps.write(
+            "ec2:AuthorizeSecurityGroupIngress",
+            json!({"GroupId": group.id(), "IpPermissions": [rule]}),
+        );
+        steps.manages_network = manages_network;
+        result
+    }
+}
+
+/// Whether the group admits TCP connections to `port` from a matching peer.
+fn has_rule(state: &State, group: &Group, port: u16, is_peer: impl Fn(&Peer) -> bool) -> bool {
+    Record::<SecurityGroupRule>::referring(state, &group.key)
+        .filter(|it| it.data.group_id == group.id())
+        .map(|it| it.data.traffic)
+        .any(|it| {
+            !it.is_egress
+                && it.ip_protocol == "tcp"
+                && (it.from_port..=it.to_port).contains(&port.into())
+                && is_peer(&it.peer)
+        })
+}
+
+/// Whether `quorate down` may delete the VPC.
+fn is_of_project(state: &State, vpc: &str) -> bool {
+    Record::<Vpc>::get(state, vpc).is_some_and(|it| {
+        ownership::of_row(state, &it.key).is_some()
+            || it.tags.iter().any(|tag| tag.key.starts_with("quorate:"))
+    })
+}
+
+/// Finds or attaches a security group of the balancer. The rules of any VPC can name such a group.
+fn balancer_group(
+    steps: &mut Steps<'_>,
+    balancer: &Balancer,
+    tasks_vpc: &str,
+) -> Result<String, Exception> {
+    let mut attached = balancer.data.security_groups.clone();
+    let is_full = attached.len() >= quorate_services_network::elbv2::SECURITY_GROUPS_MAX;
+    let found = attached
+        .iter()
+        .filter_map(|id| Group::get(&steps.state, id))
+        .filter(|it| {
+            is_full || it.data.vpc_id == tasks_vpc || !is_of_project(&steps.state, &it.data.vpc_id)
+        })
+        .min_by_key(|it| it.data.vpc_id != tasks_vpc);
+    if let Some(found) = found {
+        return Ok(found.data.group_id);
+    }
+    shared(steps, |steps| {
+        // A caller's own permissions may cover only the VPC of the tasks.
+        let vpc = if steps.manages_network || is_of_project(&steps.state, tasks_vpc) {
+            // The permission to create the group is enough to create the shared VPC that holds it.
+            let principals = std::mem::take(&mut steps.principals);
+            let subnets = default_subnets(steps);
+            steps.principals = principals;
+            subnets?.swap_remove(0).vpc_id
+        } else {
+            tasks_vpc.to_owned()
+        };
+        let found = Group::list(&steps.state, "")
+            .find(|it| it.data.vpc_id == vpc && it.data.group_name == BALANCER_GROUP);
+        let is_open = found.as_ref().is_some_and(|it| {
+            has_rule(
+                &steps.state,
+                it,
+                0,
+                |peer| matches!(peer, Peer::CidrIpv4(range) if range.prefix_len() == 0),
+            )
+        });
+        let body = json!({"GroupName": BALANCER_GROUP, "VpcId": vpc, "Description": "The balancer of quorate service expose"});
+        let id = match found {
+            Some(found) => found.data.group_id,
+            None => {
+                steps
+                    .call::<ec2::CreateSecurityGroupResult>("ec2:CreateSecurityGroup", body)?
+                    .group_id
+            }
+        };
+        // A load balancer without security groups accepts everyone, so its first group does too. Existing groups are not widened,
+        // because they may have been narrowed on purpose.
+        if attached.is_empty() && !is_open {
+            let rule = json!({"IpProtocol": "tcp", "FromPort": 0, "ToPort": 65535, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]});
+            steps.write(
+                "ec2:AuthorizeSecurityGroupIngress",
+                json!({"GroupId": id, "IpPermissions": [rule]}),
+            )?;
+        }
+        if !attached.contains(&id) {
+            attached.push(id.clone());
+            steps.write("elasticloadbalancing:SetSecurityGroups", json!({"LoadBalancerArn": balancer.data.load_balancer_arn, "SecurityGroups": attached}))?;
+        }
+        Ok(id)
+    })
+}
