@@ -122,6 +122,8 @@ bugs! {
     NewestAgentWins = "newest-agent-wins",
     /// An agent keeps a stopped task in its stored assignments, and restarts it after a reboot.
     StopNotStored = "stop-not-stored",
+    /// A new version of a project does not wait for the running job of an earlier version.
+    RunningJobIgnored = "running-job-ignored",
 }
 
 #[cfg(feature = "seeded")]

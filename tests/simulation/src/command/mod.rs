@@ -74,6 +74,9 @@ struct Arguments {
     /// Like --restores, but machines are also cloned, rolled back, and rebooted without a leader.
     #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "controllers", "restores", "permanent_faults", "slow"])]
     clones: bool,
+    /// Use only worlds in which a project is edited, rolled back and taken down. By default these are a twelfth of all worlds.
+    #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "controllers", "restores", "clones", "permanent_faults", "slow"])]
+    projects: bool,
     /// Add faults that never end to every world.
     #[arg(long, conflicts_with = "schedules")]
     permanent_faults: bool,
@@ -148,6 +151,9 @@ fn command(arguments: &Arguments) -> Result<bool> {
 
 impl Arguments {
     fn draw(&self, seed: u64) -> Plan {
+        if self.projects {
+            return Plan::of_project(seed);
+        }
         if self.clones {
             return Plan::of_scenario(seed, Scenario::Clones);
         }
@@ -165,7 +171,9 @@ impl Arguments {
             || self.schedules
             || self.permanent_faults
             || self.slow;
-        let application = Plan::draw_application(seed).filter(|_| !is_narrowed);
+        let application = Plan::draw_application(seed)
+            .or_else(|| Plan::draw_project(seed))
+            .filter(|_| !is_narrowed);
         application.unwrap_or_else(|| self.draw_without_application(seed))
     }
 

@@ -76,6 +76,9 @@ impl Arguments {
         if self.schedules {
             flags.push_str(" --schedules");
         }
+        if self.projects {
+            flags.push_str(" --projects");
+        }
         if self.clones {
             flags.push_str(" --clones");
         }

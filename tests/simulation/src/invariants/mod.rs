@@ -21,6 +21,7 @@ mod members;
 mod occurrences;
 mod outages;
 mod placement;
+mod projects;
 mod reads;
 mod reconnection;
 mod registrations;

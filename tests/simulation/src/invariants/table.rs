@@ -230,6 +230,16 @@ rows! {
     "Each event that a rule matches starts exactly one task",
     "docs/reference/schedules.md",
     "Missed events in worlds with snapshots";
+
+    "I35 jobs", |settings| controllers::of::<super::projects::Jobs>(settings.scenario),
+    "A project's job has at most one task at a time, only down stops that task, and a dependent service is deployed only after the job has succeeded",
+    "Compose specification, depends_on: service_completed_successfully",
+    "The container of a task that was given up with its instance, which runs on until its agent reconnects";
+
+    "I36 versions", |settings| controllers::of::<super::projects::Versions>(settings.scenario),
+    "The services of an APPLIED version match its specification, and an unchanged submission starts no deployment and no job",
+    "The manual, projects",
+    "Ports, domains, uploads, and changes that are made outside the project";
 }
 
 #[cfg(test)]
@@ -246,7 +256,8 @@ mod tests {
             .collect();
         let wanted = [
             "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8", "I9", "I10", "I11", "I12", "I13",
-            "I15", "I16", "I17", "I18", "I20", "I21", "I22", "I23", "I24", "I25", "I27",
+            "I15", "I16", "I17", "I18", "I20", "I21", "I22", "I23", "I24", "I25", "I27", "I35",
+            "I36",
         ];
         assert_eq!(numbers, BTreeSet::from(wanted));
         let names: BTreeSet<&str> = TABLE.iter().map(|row| row.name).collect();

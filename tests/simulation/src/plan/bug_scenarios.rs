@@ -42,6 +42,7 @@ impl Plan {
                 Self::of_scenario(seed, Scenario::Restores)
             }
             Bug::NewestAgentWins | Bug::StopNotStored => Self::of_scenario(seed, Scenario::Clones),
+            Bug::RunningJobIgnored => Self::of_scenario(seed, Scenario::Projects),
             Bug::MoveWithoutHold => Self::of_scenario(seed, Scenario::Moves),
             Bug::RollTooWide | Bug::DeliveryForgotten => Self::of_scenario(seed, Scenario::Rolls),
             Bug::OccurrenceMissed | Bug::OccurrenceTwice | Bug::CursorNotSaved => {

@@ -1,4 +1,4 @@
-//! Plans that exercise the leader's controllers (scaling, instance rolls, image collection and volume moves) while leaders fail.
+//! Plans that exercise the leader's controllers (scaling, instance rolls, image collection, volume moves and projects) while leaders fail.
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -9,6 +9,9 @@ use super::{Fault, FaultKind, Plan, Target};
 use crate::world::network::NetworkConditions;
 
 const STREAM: u64 = 0x7570_6b65_6570_0000;
+const STREAM_OF_PROJECTS: u64 = 0x7072_6f6a_6563_7473;
+/// One in this many ordinary plans is replaced by a plan with a project.
+const PROJECT_ONE_IN: u32 = 10;
 /// Everything is created before the first fault.
 const FIRST_FAULT_MS: u64 = 8_000;
 
@@ -28,6 +31,8 @@ pub enum Scenario {
     Restores,
     /// In addition to moves and restores, machines are cloned, rolled back, and rebooted without a leader.
     Clones,
+    /// A project is edited, rolled back and taken down.
+    Projects,
 }
 
 impl Scenario {
@@ -45,6 +50,29 @@ impl Scenario {
 }
 
 impl Plan {
+    /// Returns the seed's plan with a project, or `None` if the seed is not selected for a project.
+    #[must_use]
+    pub fn draw_project(seed: u64) -> Option<Self> {
+        let mut rng = SmallRng::seed_from_u64(seed ^ STREAM_OF_PROJECTS);
+        rng.random_ratio(1, PROJECT_ONE_IN)
+            .then(|| Self::of_project(seed))
+    }
+
+    /// Generates a plan with a project. It has the scenario's faults, and the seed's ordinary faults spread over the longer run.
+    #[must_use]
+    pub fn of_project(seed: u64) -> Self {
+        let plan = Self::of_scenario(seed, Scenario::Projects);
+        let mut usual = Self::draw_usual(seed);
+        // I21 does not hold for a cloned machine, and the scenario has its own clock jumps.
+        usual
+            .faults
+            .retain(|it| !matches!(it.what, FaultKind::CloneAgent(_) | FaultKind::ClockJump(..)));
+        for fault in &mut usual.faults {
+            fault.at_ms = fault.at_ms * plan.safety_ms / usual.safety_ms;
+        }
+        plan.with_faults(usual.faults)
+    }
+
     /// Generates a plan for the scenario, without clients. Machines fail only in scenarios that move volumes.
     #[must_use]
     pub fn of_scenario(seed: u64, scenario: Scenario) -> Self {
@@ -53,7 +81,7 @@ impl Plan {
             Scenario::Scaling => (1, 420_000),
             Scenario::Rolls => (5, 360_000),
             Scenario::Images => (1, 240_000),
-            Scenario::Clones => (3, 180_000),
+            Scenario::Clones | Scenario::Projects => (3, 180_000),
             Scenario::Moves | Scenario::Restores => (3, 240_000),
         };
         let (mut faults, mut at_ms) = (Vec::new(), FIRST_FAULT_MS);
@@ -86,7 +114,9 @@ impl Plan {
                 // Outages are short, because there are no guarantees for a clone or a rolled-back disk that finds no leader.
                 Scenario::Clones => 2_000,
                 Scenario::Moves | Scenario::Restores => 50_000,
-                Scenario::Scaling | Scenario::Rolls | Scenario::Images => 12_000,
+                Scenario::Scaling | Scenario::Rolls | Scenario::Images | Scenario::Projects => {
+                    12_000
+                }
             };
             let for_ms = rng.random_range(500..longest_ms);
             faults.push(Fault {

@@ -19,6 +19,7 @@ mod notifications;
 mod operator;
 mod outside;
 mod panics;
+mod projects;
 mod restores;
 
 use std::sync::Arc;
@@ -179,6 +180,8 @@ async fn run_phases(cluster: &Cluster, plan: &Plan) -> Result<(), Failure> {
         .then(|| tokio::spawn(notifications::run(cluster.clone())));
     let images = (plan.scenario == Some(Scenario::Images))
         .then(|| tokio::spawn(images::run(cluster.clone())));
+    let project = (plan.scenario == Some(Scenario::Projects))
+        .then(|| tokio::spawn(projects::run(cluster.clone())));
     cluster
         .monitor()
         .wait_unless_failed(plan.safety().saturating_sub(began.elapsed()))
@@ -186,7 +189,7 @@ async fn run_phases(cluster: &Cluster, plan: &Plan) -> Result<(), Failure> {
 
     cluster.end_faults().await;
     operator::finish_upgrade(cluster).await;
-    for workload in images.into_iter().chain(notifications) {
+    for workload in images.into_iter().chain(notifications).chain(project) {
         workload
             .await
             .map_err(|panic| failure("workload", &panic.to_string()))??;

@@ -36,6 +36,9 @@ pub async fn create_scenario(api: &dyn Api, scenario: Scenario) -> Result<(), St
     if scenario.has_moves() {
         return super::create_application(api, 0).await;
     }
+    if scenario == Scenario::Projects {
+        return Ok(());
+    }
     if scenario == Scenario::Images {
         return create_repositories(api).await;
     }

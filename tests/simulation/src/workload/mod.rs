@@ -9,6 +9,7 @@ mod client;
 pub mod controllers;
 mod known;
 mod mix;
+pub(crate) mod project;
 mod read_back;
 mod request;
 mod schedules;
