@@ -16,8 +16,6 @@ use super::merge::clean;
 use super::mounts::{Mount, Mounts, sticky};
 use super::{Reader, unique};
 
-/// A label on a sticky volume that has no name in the Compose file. Its value is the path that the volume replaces.
-pub const SOURCE_LABEL: &str = "quorate.compose.source";
 /// Name endings of files that programs write. These files count as data even if they contain text.
 const DATA_ENDINGS: [&str; 6] = [".db", ".sqlite", ".sqlite3", ".log", ".rdb", "acme.json"];
 
@@ -26,7 +24,7 @@ const DATA_ENDINGS: [&str; 6] = [".db", ".sqlite", ".sqlite3", ".log", ".rdb", "
 pub struct Seed {
     /// A directory, or a file, which gets the name [`Seed::FILE`].
     pub path: PathBuf,
-    /// Whether the seed fills a sticky volume, and so is uploaded only once.
+    /// Whether the seed fills a sticky volume, to which services can write.
     pub is_data: bool,
     /// Relative paths on which something else is mounted. They are created empty.
     pub mount_points: BTreeSet<PathBuf>,
@@ -36,6 +34,14 @@ pub struct Seed {
 
 impl Seed {
     pub const FILE: &str = "file";
+}
+
+/// Whether the path is missing, or is a directory without entries. A path that cannot be read does not count as empty.
+pub(super) fn is_empty(path: &Path) -> bool {
+    path.read_dir().map_or_else(
+        |error| error.kind() == std::io::ErrorKind::NotFound,
+        |mut all| all.next().is_none(),
+    )
 }
 
 fn has_content(path: &Path) -> bool {
@@ -292,6 +298,33 @@ impl Reader {
                     mounted_files,
                 },
             );
+        } else {
+            self.project.empty_paths.insert(name, path.to_owned());
         }
+    }
+
+    /// Reads the `x-quorate` of a named volume, which names the directory that fills the volume.
+    pub(super) fn import(&mut self, volume: &str, mut item: Item) -> Result<()> {
+        super::domains::check_keys(&item, &["from"])?;
+        let from = item.take("from");
+        let path = self.local_path(&from.required()?);
+        if path.exists() && !path.is_dir() {
+            return Err(from.error("expected a directory"));
+        }
+        // The directory may be deleted once the volume has its data.
+        if is_empty(&path) {
+            self.project
+                .empty_paths
+                .insert(volume.to_owned(), path.clone());
+        } else {
+            let seed = Seed {
+                path: path.clone(),
+                is_data: true,
+                ..Seed::default()
+            };
+            self.project.seeds.insert(volume.to_owned(), seed);
+        }
+        self.project.imports.insert(volume.to_owned(), path);
+        Ok(())
     }
 }

@@ -146,7 +146,8 @@ impl Reader {
                         .parse_after(all, &text)
                         .map_err(|why| file.error(format!("{}: {why}", path.display())))?;
                 }
-                self.variables.unset = scope.unset;
+                scope.files.insert(path);
+                self.variables.keep_records_of(scope);
             }
             self.project.notes.rest(file);
         }

@@ -1,4 +1,4 @@
-//! Translates a Compose file into a [`Project`]: task definitions, secrets and ports. It makes no API call; `quorate up` applies
+//! Translates a Compose file into a [`Project`]: task definitions, secrets and ports. It makes no API call; `quorate up` submits
 //! the result.
 //!
 //! Start with [`Sources::read`], which loads the files, and [`Sources::project`], which translates them.
@@ -17,7 +17,9 @@ mod binds;
 mod build;
 mod colocation;
 mod container;
+mod domains;
 mod files;
+pub mod handover;
 mod health;
 mod item;
 mod load;
@@ -28,9 +30,11 @@ mod notes;
 mod order;
 mod ports;
 mod service;
+mod specification;
 #[cfg(test)]
 mod tests;
 pub mod text_file;
+mod traefik;
 mod unnamed;
 mod variables;
 mod words;
@@ -40,17 +44,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use quorate_resources::extensions::Extensions;
+pub use quorate_responses::project::repository_part;
+use quorate_responses::project::unique;
+pub use quorate_responses::project::{
+    Condition, Dependency, IMAGE_SOURCE, Network, Port, SOURCE_LABEL, Service,
+};
+use quorate_responses::project::{Origin, SERVICES_MAX, Variable};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-pub use self::binds::{SOURCE_LABEL, Seed};
+pub use self::binds::Seed;
 pub use self::build::Build;
 use self::item::{Item, Result};
-pub use self::networks::Network;
 pub use self::notes::Notes;
-pub use self::ports::Port;
-pub use self::service::{Condition, Dependency, Service};
-pub use self::unnamed::IMAGE_SOURCE;
+pub use self::service::may_complete;
+pub use self::specification::CONTENT_BYTES_MAX;
 use self::variables::Variables;
 
 /// The default file names, in Compose's order of preference.
@@ -66,11 +74,12 @@ const OVERRIDE_NAMES: [&str; 4] = [
     "docker-compose.override.yml",
     "docker-compose.override.yaml",
 ];
-const SERVICES_MAX: usize = 100;
-/// A DNS label's limit, which also holds for `PROJECT-SERVICE`.
-const NAME_MAX: usize = 63;
+/// The limits above which a name is shortened. The project's name is a DNS label. The other names become parts of names that
+/// may have 255 characters.
+const PROJECT_NAME_MAX: usize = 62;
+const LONG_NAME_MAX: usize = 200;
 
-/// The resources that a Compose file describes. Applying a project without services removes the project.
+/// The resources that a Compose file describes.
 #[derive(Default)]
 pub struct Project {
     /// The DNS-safe project name, used in the names of resources.
@@ -91,6 +100,14 @@ pub struct Project {
     pub builds: BTreeMap<String, Build>,
     /// The initial content of volumes, by volume name.
     pub seeds: BTreeMap<String, Seed>,
+    /// The local directories that fill named volumes, by volume name.
+    pub imports: BTreeMap<String, PathBuf>,
+    /// The local paths of the volumes that have no seed, because the path is missing or empty.
+    empty_paths: BTreeMap<String, PathBuf>,
+    /// The names that Docker Compose gives to the named volumes, by their names in the cluster.
+    docker_volumes: BTreeMap<String, String>,
+    origin: Origin,
+    variables: BTreeMap<String, Variable>,
 }
 
 impl Project {
@@ -102,7 +119,7 @@ impl Project {
         );
         Ok(Self {
             name: project_name(name)?,
-            written_name: written.trim_start_matches(['-', '_']).to_owned(),
+            written_name: shorten(written.trim_start_matches(['-', '_']), LONG_NAME_MAX),
             ..Self::default()
         })
     }
@@ -112,8 +129,11 @@ impl Project {
         format!("{}.local", self.name)
     }
 
-    fn family(&self, service: &str) -> String {
-        format!("{}-{}", self.name, service.replace('.', "-"))
+    pub fn family(&self, service: &str) -> String {
+        shorten(
+            &format!("{}-{}", self.name, service.replace('.', "-")),
+            LONG_NAME_MAX,
+        )
     }
 
     pub fn secret_prefix(&self) -> String {
@@ -133,6 +153,22 @@ pub struct Selection {
     pub name: Option<String>,
     /// The process's environment variables. They override the variables of env files.
     pub variables: BTreeMap<String, String>,
+}
+
+/// What a translation needs apart from the files.
+#[derive(Default)]
+pub struct Options {
+    pub profiles: Vec<String>,
+    /// The services that the command line names. Their profiles are enabled.
+    pub services: BTreeSet<String>,
+    /// The numbers of replicas that override the file, by service.
+    pub scale: BTreeMap<String, u32>,
+    /// The paths that images declare as volumes, by container name.
+    pub image_volumes: BTreeMap<String, BTreeSet<String>>,
+    /// The lowest TCP port that each image exposes, by container name. `None` until the images have been inspected.
+    pub image_ports: Option<BTreeMap<String, u16>>,
+    /// Why the cluster cannot serve the host names in Traefik's labels.
+    pub traefik_obstacle: Option<String>,
 }
 
 /// A project's files and variables.
@@ -157,6 +193,18 @@ struct Reader {
     text: String,
     /// The extensions of the service that is being translated.
     extensions: Extensions,
+    relations: order::Relations,
+    sites: Vec<domains::Site>,
+}
+
+/// Replaces the end of a name that is too long with a hash. Resource names use the result, so this function must never change.
+fn shorten(name: &str, length_max: usize) -> String {
+    if name.len() <= length_max {
+        return name.to_owned();
+    }
+    let hash = hex::encode(&Sha256::digest(name)[..4]);
+    let kept = length_max - hash.len() - 1;
+    format!("{name:.kept$}-{hash}")
 }
 
 /// Makes a project name DNS-safe: lower case, with a hyphen for every character that is not a letter or a digit.
@@ -166,8 +214,8 @@ pub fn project_name(text: &str) -> Result<String> {
         .replace(|one: char| !one.is_ascii_alphanumeric(), "-")
         .trim_matches('-')
         .to_owned();
-    (!name.is_empty() && name.len() < NAME_MAX)
-        .then_some(name)
+    (!name.is_empty())
+        .then(|| shorten(&name, PROJECT_NAME_MAX))
         .ok_or_else(|| {
             format!("{text:?} is not a valid project name; choose another with --project-name")
         })
@@ -185,31 +233,6 @@ fn local_path(directory: &Path, variables: &Variables, path: &str) -> PathBuf {
 /// Letters, digits and `_` stay, and everything else becomes a hyphen.
 fn plain(text: &str) -> String {
     text.replace(|one: char| !one.is_ascii_alphanumeric() && one != '_', "-")
-}
-
-/// Derives a unique name from `text`: its first words and a hash. Volume names use the result, so this function must never change.
-fn unique(text: &str) -> String {
-    let words = Vec::from_iter(
-        text.split(|one: char| !one.is_ascii_alphanumeric())
-            .filter(|it| !it.is_empty())
-            .take(8)
-            .map(|it| format!("{it:.16}-").to_lowercase()),
-    );
-    words.concat() + &hex::encode(&Sha256::digest(text)[..3])
-}
-
-/// Converts a name into a valid component of a repository name.
-pub fn repository_part(name: &str) -> String {
-    if name.split(['-', '_']).all(|word| {
-        !word.is_empty()
-            && word
-                .bytes()
-                .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit())
-    }) {
-        name.to_owned()
-    } else {
-        unique(name)
-    }
 }
 
 /// Finds a directory's default Compose file, and its override file if there is one.
@@ -315,6 +338,7 @@ impl Sources {
         load::add_env_files(&mut variables, &given.env_files, &directory)?;
         for file in &files {
             documents.extend(load::documents(file)?);
+            variables.files.insert(file.clone());
         }
         let chosen = choose_name(given.name, &documents, &directory, &mut variables)?;
         let Project {
@@ -338,6 +362,15 @@ impl Sources {
         profiles: &[String],
         image_volumes: &BTreeMap<String, BTreeSet<String>>,
     ) -> Result<Project> {
+        self.translate(&Options {
+            profiles: profiles.to_vec(),
+            image_volumes: image_volumes.clone(),
+            ..Options::default()
+        })
+    }
+
+    /// Merges the files, and returns the document without the sections that the reader has taken.
+    fn reader(&self) -> Result<(Reader, Item)> {
         let mut variables = self.variables.clone();
         let mut root = Item {
             path: String::new(),
@@ -361,6 +394,8 @@ impl Sources {
             data: BTreeMap::new(),
             text: root.value.to_string(),
             extensions: Extensions::default(),
+            relations: order::Relations::default(),
+            sites: Vec::new(),
         };
         for section in ["volumes", "networks", "secrets", "configs"] {
             reader.declared.extend(
@@ -370,6 +405,12 @@ impl Sources {
                     .map(|(name, item)| ((section, name), item)),
             );
         }
+        Ok((reader, root))
+    }
+
+    /// Translates the files into a project.
+    pub fn translate(&self, options: &Options) -> Result<Project> {
+        let (mut reader, mut root) = self.reader()?;
         let mut all = root.take("services").entries()?;
         reader.find_data(
             &mut all,
@@ -379,16 +420,24 @@ impl Sources {
                     .any(|word| it.value.to_string().contains(word))
             }),
         );
-        let mut enabled = self.enabled_services(all, profiles, &mut reader.project)?;
-        unnamed::add_volumes(&mut enabled, image_volumes)?;
+        let mut enabled = self.enabled_services(all, options, &mut reader.project)?;
+        unnamed::add_volumes(&mut enabled, &options.image_volumes)?;
         networks::note_docker_proxy(&enabled, &mut reader.project.notes);
         let awaited = awaited_services(&enabled);
         let services = enabled
             .into_iter()
-            .map(|(name, item)| reader.service(&name, item, awaited.contains(&name)))
+            .map(|(name, item)| {
+                reader.service(
+                    &name,
+                    item,
+                    awaited.contains(&name),
+                    options.scale.get(&name).copied(),
+                )
+            })
             .collect::<Result<_>>()?;
         let mut project = reader.project;
-        project.services = order::in_order(services, &mut project.notes)?;
+        project.services = order::in_order(services, &reader.relations, &mut project.notes)?;
+        domains::add(&mut project, &reader.sites, options)?;
         colocation::add_volume(&project.name, &mut project.services);
         ["version", "name"]
             .into_iter()
@@ -401,6 +450,8 @@ impl Sources {
                 .iter()
                 .map(|name| format!("${name}: not set, so empty")),
         );
+        project.origin = specification::origin(&self.directory, &reader.variables.files);
+        project.variables = reader.variables.used;
         Ok(project)
     }
 
@@ -408,9 +459,10 @@ impl Sources {
     fn enabled_services(
         &self,
         all: Vec<(String, Item)>,
-        profiles: &[String],
+        options: &Options,
         project: &mut Project,
     ) -> Result<BTreeMap<String, Item>> {
+        let profiles = &options.profiles;
         let listed = self
             .variables
             .values
@@ -418,7 +470,13 @@ impl Sources {
             .filter(|_| profiles.is_empty())
             .into_iter()
             .flat_map(|list| list.split(',').map(str::trim));
-        let profiles = BTreeSet::from_iter(listed.chain(profiles.iter().map(String::as_str)));
+        let mut profiles = BTreeSet::from_iter(listed.map(str::to_owned).chain(profiles.clone()));
+        for name in &options.services {
+            let (_, item) = all.iter().find(|it| it.0 == *name).ok_or_else(|| {
+                format!("there is no file {name}, and the project has no service of that name")
+            })?;
+            profiles.extend(item.clone().take("profiles").texts()?);
+        }
         let mut enabled = BTreeMap::new();
         for (name, mut item) in all {
             let own = item.take("profiles").texts()?;
@@ -435,6 +493,9 @@ impl Sources {
             return Err(format!(
                 "a project must have 1 to {SERVICES_MAX} services that are enabled"
             ));
+        }
+        if let Some(name) = options.scale.keys().find(|it| !enabled.contains_key(*it)) {
+            return Err(format!("--scale: there is no enabled service {name}"));
         }
         Ok(enabled)
     }

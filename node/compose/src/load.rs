@@ -12,6 +12,11 @@ use super::{local_path, text_file};
 
 /// The maximum depth of `include` and `extends`. This limit also stops cycles.
 const NESTING_MAX: usize = 16;
+/// The limit on what `include` and `extends` read. A file counts each time, so that files which include each other many times
+/// cannot multiply the work.
+const READ_BYTES_MAX: u64 = 32 << 20;
+/// The least that one file counts for.
+const FILE_BYTES_MIN: u64 = 16 << 10;
 const SECTIONS: [&str; 5] = ["services", "volumes", "networks", "secrets", "configs"];
 
 pub(super) struct Loader<'a> {
@@ -19,6 +24,7 @@ pub(super) struct Loader<'a> {
     directory: &'a Path,
     /// The total size so far, after expanding variables, `include` and `extends`.
     bytes: usize,
+    read_bytes: u64,
 }
 
 pub(super) fn read_text(path: &Path) -> Result<String> {
@@ -52,6 +58,7 @@ pub(super) fn add_env_files(
     for file in files.iter().chain(
         &Some(directory.join(".env")).filter(|it| !is_disabled && files.is_empty() && it.is_file()),
     ) {
+        variables.files.insert(file.clone());
         let values = variables
             .parse_file(&read_text(file)?)
             .map_err(|error| format!("{}: {error}", file.display()))?;
@@ -67,7 +74,27 @@ impl<'a> Loader<'a> {
         Self {
             directory,
             bytes: 0,
+            read_bytes: 0,
         }
+    }
+
+    fn count_file(&mut self, path: &Path) -> Result<()> {
+        let bytes = path.metadata().map_or(0, |it| it.len().max(FILE_BYTES_MIN));
+        self.read_bytes = self.read_bytes.saturating_add(bytes);
+        if self.read_bytes > READ_BYTES_MAX {
+            return Err(format!(
+                "include and extends read more than {} files or {} MiB; include each file only once",
+                READ_BYTES_MAX / FILE_BYTES_MIN,
+                READ_BYTES_MAX >> 20
+            ));
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, path: &Path, variables: &mut Variables) -> Result<Vec<Document>> {
+        self.count_file(path)?;
+        variables.files.insert(path.to_owned());
+        documents(path)
     }
 
     fn count(&mut self, bytes: usize) -> Result<()> {
@@ -98,6 +125,7 @@ impl<'a> Loader<'a> {
                 .iter_mut()
                 .try_for_each(|item| self.substitute(item, path, variables))?,
             Value::Object(members) => members.iter_mut().try_for_each(|(key, member)| {
+                self.count(key.len())?;
                 self.substitute(member, &format!("{path}.{key}"), variables)
             })?,
             _ => {}
@@ -142,6 +170,7 @@ impl<'a> Loader<'a> {
                         item.value["labels"] = mapping(item.take("labels"))?;
                     }
                     rebase(item.value.get_mut("file"), base);
+                    rebase(item.value.pointer_mut("/x-quorate/from"), base);
                 }
                 root.value[section] = entries
                     .into_iter()
@@ -182,17 +211,25 @@ impl<'a> Loader<'a> {
             ),
         );
         let (mut variables, mut all) = (outer.clone(), Vec::new());
-        let locate = |path: &String| local_path(&self.directory.join(base), outer, path);
-        add_env_files(
-            &mut variables,
-            &Vec::from_iter(item.take("env_file").texts()?.iter().map(locate)),
-            &self.directory.join(&own_base),
-        )?;
+        let directory = self.directory.join(base);
+        let locate = |path: &String| local_path(&directory, outer, path);
+        let own_directory = self.directory.join(&own_base);
+        let env_files = Vec::from_iter(item.take("env_file").texts()?.iter().map(locate));
+        for file in env_files.iter().chain([&own_directory.join(".env")]) {
+            self.count_file(file)?;
+        }
+        add_env_files(&mut variables, &env_files, &own_directory)?;
+        // Each include has its own copy of the variables.
+        self.read_bytes += variables
+            .values
+            .iter()
+            .map(|(name, value)| (name.len() + value.len()) as u64)
+            .sum::<u64>();
         for path in &paths {
-            all.extend(documents(&locate(path))?);
+            all.extend(self.read(&locate(path), &mut variables)?);
         }
         let value = self.merged(all, &own_base, &mut variables, depth)?;
-        outer.unset = variables.unset;
+        outer.keep_records_of(variables);
         Ok(value)
     }
 
@@ -230,7 +267,8 @@ impl<'a> Loader<'a> {
         let mut all = match file.map(|it| base.join(it)) {
             None => self.service((document, &other), base, variables, depth + 1),
             Some(file) => {
-                let mut document = documents(&self.directory.join(&file))?
+                let mut document = self
+                    .read(&self.directory.join(&file), variables)?
                     .pop()
                     .ok_or_else(|| extends.error("the file is empty"))?;
                 self.substitute(&mut document.value, "", variables)?;

@@ -86,7 +86,7 @@ fn long_form(item: Item, key: &str) -> Value {
     }
 }
 
-pub(super) fn normalize(service: Item, base: &Path, variables: &Variables) -> Result<Value> {
+pub(super) fn normalize(service: Item, base: &Path, variables: &mut Variables) -> Result<Value> {
     if !service.value.is_object() && !service.value.is_null() {
         return Err(service.error("expected a mapping, with an image or a build"));
     }
@@ -95,7 +95,7 @@ pub(super) fn normalize(service: Item, base: &Path, variables: &Variables) -> Re
         rebase(long.get_mut(key), base);
         long
     };
-    let resolved = |item| resolve_assignments(item, variables);
+    let mut resolved = |item| resolve_assignments(item, variables);
     let each = service.entries()?.into_iter().map(|(key, mut item)| {
         let value = match key.as_str() {
             _ if item.value.is_null() => Value::Null,
@@ -153,13 +153,13 @@ pub(super) fn normalize(service: Item, base: &Path, variables: &Variables) -> Re
 }
 
 /// Turns assignments into a mapping. A name without a value takes the value of the variable with that name.
-fn resolve_assignments(item: Item, variables: &Variables) -> Result<Value> {
+fn resolve_assignments(item: Item, variables: &mut Variables) -> Result<Value> {
     Ok(item
         .entries()?
         .into_iter()
         .map(|(name, it)| {
             let value = if it.value.is_null() {
-                json!(variables.values.get(&name))
+                json!(variables.pass_through(&name))
             } else {
                 it.value
             };

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::container::texts_by_key;
 use super::item::{Item, Result};
-use super::unnamed::{IMAGE_SOURCE, IS_OF_IMAGE, OWNER};
-use super::{Reader, SOURCE_LABEL, external_name, plain, unique};
+use super::unnamed::{IS_OF_IMAGE, OWNER};
+use super::{IMAGE_SOURCE, Reader, SOURCE_LABEL, external_name, plain, unique};
 
 pub(super) const STICKY_LABEL: &str = "quorate.sticky";
 /// Prefixes of the mount types of network file systems.
@@ -242,13 +242,13 @@ impl Reader {
     fn named_volume(&mut self, source: &str, user: &Item) -> Result<Value> {
         let mut item = self.declared("volumes", source, user)?;
         let (is_external, name) = external_name(&mut item)?;
-        let name = name.unwrap_or_else(|| {
-            if is_external {
-                source.to_owned()
-            } else {
-                format!("{}_{source}", self.project.name)
-            }
+        let given = name.or_else(|| is_external.then(|| source.to_owned()));
+        let [name, in_docker] = [&self.project.name, &self.project.written_name].map(|project| {
+            given
+                .clone()
+                .unwrap_or_else(|| format!("{project}_{source}"))
         });
+        self.project.docker_volumes.insert(plain(&name), in_docker);
         if plain(&name) != name {
             self.project
                 .notes
@@ -279,6 +279,15 @@ impl Reader {
                 return Err(item.error("the device must be an absolute path of the instance; mount a local directory in the service instead"));
             }
             labels.insert(STICKY_LABEL.to_owned(), "true".into());
+        }
+        let import = item.take(super::domains::KEY);
+        if !import.value.is_null() {
+            if is_external || !options.is_empty() || !labels.contains_key(STICKY_LABEL) {
+                return Err(
+                    import.error("a volume with external, driver or driver_opts cannot be filled")
+                );
+            }
+            self.import(&plain(&name), import)?;
         }
         self.project.notes.rest(item);
         Ok(

@@ -5,33 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::item::{Item, Result};
-use super::{Notes, Reader, external_name};
+use super::{Network, Notes, Reader, external_name};
 
 /// Each network is a security group. A task can have five groups, and one is reserved for its published ports.
 const NETWORKS_MAX: usize = 4;
 /// The limits on a service's DNS names. Each name is stored as a tag, in a key that also has a prefix.
 const NAMES_MAX: usize = 40;
 const NAME_BYTES_MAX: usize = 114;
+/// A network's name is a part of the name of its security group.
+const NETWORK_NAME_MAX: usize = 240;
 
-#[derive(Clone, Copy, Default)]
-pub struct Network {
-    /// Whether other projects can use the network, so that it outlives this project.
-    pub is_shared: bool,
-    /// Whether the network is declared `external`. Another project then decides whether it is internal.
-    pub is_external: bool,
-    /// Whether the network's tasks can reach only each other.
-    pub is_internal: bool,
+/// Whether `name` consists of words with dots between them.
+pub(super) fn is_dotted(name: &str) -> bool {
+    name.split('.')
+        .all(|word| !word.is_empty() && super::plain(word) == word)
 }
 
 /// Whether `name` is valid both as a DNS name and in a tag key.
 pub(super) fn is_name(name: &str) -> bool {
-    name.len() <= NAME_BYTES_MAX
-        && name
-            .split('.')
-            .all(|label| (1..64).contains(&label.len()) && super::plain(label) == label)
+    name.len() <= NAME_BYTES_MAX && is_dotted(name) && name.split('.').all(|label| label.len() < 64)
 }
 
-/// Warns about proxies such as Traefik that ask Docker for the addresses of containers. Docker does not know the addresses of tasks.
+/// Warns about proxies such as nginx-proxy that ask Docker for the addresses of containers. Docker does not know the addresses of tasks.
 pub(super) fn note_docker_proxy(services: &BTreeMap<String, Item>, notes: &mut Notes) {
     let has_key = |of: &Value, starts: &[&str]| {
         of.as_object().is_some_and(|all| {
@@ -40,15 +35,7 @@ pub(super) fn note_docker_proxy(services: &BTreeMap<String, Item>, notes: &mut N
         })
     };
     for Item { path, value } in services.values() {
-        if (has_key(
-            &value["labels"],
-            &[
-                "traefik.http.",
-                "traefik.tcp.",
-                "traefik.frontend.",
-                "caddy.",
-            ],
-        ) || value["deploy"]["labels"].to_string().contains("traefik.")
+        if (has_key(&value["labels"], &["caddy."])
             || has_key(&value["environment"], &["VIRTUAL_HOST"]))
             && value["ports"].is_null()
         {
@@ -91,8 +78,8 @@ impl Reader {
                     own_name.clone()
                 }
             });
-            if !is_name(&name) {
-                return Err(item.error("a network's name may contain only letters, digits, hyphens, underscores and dots"));
+            if !is_dotted(&name) || name.len() > NETWORK_NAME_MAX {
+                return Err(item.error(format!("a network's name may contain only letters, digits, hyphens, underscores and dots, and at most {NETWORK_NAME_MAX} characters")));
             }
             self.project.networks.insert(
                 name.clone(),

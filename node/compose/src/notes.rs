@@ -13,7 +13,7 @@ const HARMLESS: &str = "annotations attach attachable blkio_config cache_from ca
     provenance pull_policy recursive restart_policy rollback_config sbom selinux shm_size start_interval storage_opt tags ulimits update_config userns_mode uts";
 
 /// The differences between a Compose file and what is deployed. Each note has the form `KEY: REASON`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Notes {
     pub harmless: BTreeSet<String>,
     /// Differences that can lose data or leave a service unreachable.
@@ -31,6 +31,13 @@ impl Notes {
 
     /// Adds a note for each key that is still in `item` after translation. Extension keys, which start with `x-`, are ignored.
     pub(super) fn rest(&mut self, mut item: Item) {
+        let misplaced = item.take(super::domains::KEY);
+        if !misplaced.value.is_null() {
+            self.differs(
+                &misplaced,
+                "applied only in a service or a top-level volume",
+            );
+        }
         let keys = match &item.value {
             Value::Null => return,
             Value::Object(members) => {

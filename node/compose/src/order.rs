@@ -9,19 +9,25 @@ use serde_json::json;
 use super::item::Result;
 use super::{Condition, Notes, Service, push};
 
+/// The references between services that are resolved during the translation.
+#[derive(Default)]
+pub(super) struct Relations {
+    /// The service that `network_mode: service:NAME` names, by the service that has that key.
+    pub(super) joins: BTreeMap<String, String>,
+    /// Each service's `links`, as pairs of another service and its alias.
+    pub(super) links: BTreeMap<String, Vec<(String, String)>>,
+}
+
 /// A service with `network_mode: service:NAME` becomes a further container of that service's task.
-fn join(all: &mut Vec<Service>, notes: &mut Notes) -> Result<()> {
+fn join(all: &mut Vec<Service>, joins: &BTreeMap<String, String>, notes: &mut Notes) -> Result<()> {
     let (mut guests, mut moved) = (
-        Vec::from_iter(all.extract_if(.., |it| it.joins.is_some())),
+        Vec::from_iter(all.extract_if(.., |it| joins.contains_key(&it.name))),
         BTreeMap::new(),
     );
-    let of_guests = Vec::from_iter(guests.iter().map(|it| (it.name.clone(), it.joins.clone())));
     for guest in &mut guests {
-        let host = all.iter_mut().find(|it| guest.joins.as_ref() == Some(&it.name)).ok_or_else(|| format!("services.{}.network_mode: expected an enabled service with a network of its own", guest.name))?;
+        let host = all.iter_mut().find(|it| joins[&guest.name] == it.name).ok_or_else(|| format!("services.{}.network_mode: expected an enabled service with a network of its own", guest.name))?;
         let mut container = guest.definition["containerDefinitions"][0].take();
-        let is_inside = |name: &String| {
-            *name == host.name || of_guests.contains(&(name.clone(), guest.joins.clone()))
-        };
+        let is_inside = |name: &String| *name == host.name || joins.get(name) == Some(&host.name);
         for other in guest.depends_on.extract_if(.., |it| is_inside(&it.name)) {
             let condition = match other.condition {
                 Condition::Started => "START",
@@ -66,10 +72,13 @@ fn join(all: &mut Vec<Service>, notes: &mut Notes) -> Result<()> {
 }
 
 /// Adds each link's alias as a DNS name of the linked service, in the networks that both services share.
-fn link(all: &mut [Service]) -> Result<()> {
+fn link(all: &mut [Service], relations: &Relations) -> Result<()> {
     let links = Vec::from_iter(all.iter().flat_map(|user| {
-        user.links
-            .iter()
+        relations
+            .links
+            .get(&user.name)
+            .into_iter()
+            .flatten()
             .filter(|(name, alias)| !name.eq_ignore_ascii_case(alias))
             .flat_map(|link| {
                 user.networks
@@ -95,9 +104,13 @@ fn link(all: &mut [Service]) -> Result<()> {
 }
 
 /// Validates the services together, and sorts them so that each comes after its dependencies.
-pub(super) fn in_order(mut waiting: Vec<Service>, notes: &mut Notes) -> Result<Vec<Service>> {
-    join(&mut waiting, notes)?;
-    link(&mut waiting)?;
+pub(super) fn in_order(
+    mut waiting: Vec<Service>,
+    relations: &Relations,
+    notes: &mut Notes,
+) -> Result<Vec<Service>> {
+    join(&mut waiting, &relations.joins, notes)?;
+    link(&mut waiting, relations)?;
     let (names, edges) = (
         BTreeSet::from_iter(waiting.iter().map(|one| one.name.clone())),
         Vec::from_iter(waiting.iter().flat_map(|one| one.depends_on.clone())),

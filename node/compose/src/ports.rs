@@ -1,32 +1,16 @@
 //! The published ports of a service.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use quorate_resources::extensions::PORTS_MAX;
 use sha2::{Digest as _, Sha256};
 
-use super::Reader;
 use super::item::{Item, Result};
+use super::{Port, Reader};
 
 /// The start and size of the range from which a published port is chosen if the file gives none. Tasks and internal load
 /// balancers use higher ports.
 const CHOSEN: (u16, u16) = (20_000, 7000);
-
-#[derive(Clone, Debug, PartialEq)]
-pub struct Port {
-    /// The address to listen on. `None` means all addresses of the machine.
-    pub address: Option<Ipv4Addr>,
-    pub published: u16,
-    pub target: u16,
-    /// `tcp`, `udp` or `tcp_udp`.
-    pub protocol: String,
-}
-
-impl Port {
-    pub fn protocols(&self) -> impl Iterator<Item = &str> {
-        self.protocol.split('_')
-    }
-}
 
 impl Reader {
     pub(super) fn ports(&mut self, family: &str, item: Item) -> Result<Vec<Port>> {

@@ -1,6 +1,6 @@
 //! One service of a Compose file: its count, its task definition and its dependencies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quorate_resources::extensions::{self, Extensions};
 use serde_json::{Value, json};
@@ -8,118 +8,63 @@ use serde_json::{Value, json};
 use super::container::prune;
 use super::item::{Item, Result};
 use super::mounts::STICKY_LABEL;
-use super::{NAME_MAX, Port, Reader};
+use super::{Condition, Dependency, Port, Reader, Service, domains};
 
 /// A service without `restart` counts as completed only if it exits within this time. Most files omit `restart` for servers too,
 /// and a server that exits later should be restarted.
 const COMPLETES_WITHIN_S: u32 = 3600;
 
-#[derive(Default)]
-pub struct Service {
-    /// The service's name in the Compose file.
-    pub name: String,
-    /// `PROJECT-NAME`: the ECS service and the definition's family.
-    pub family: String,
-    /// The input of RegisterTaskDefinition. `valueFrom` has the names of secrets.
-    pub definition: Value,
-    /// `None` for one task on every instance.
-    pub replicas: Option<u32>,
-    pub ports: Vec<Port>,
-    /// The service's DNS names, by the full name of each of its networks.
-    pub networks: BTreeMap<String, BTreeSet<String>>,
-    /// Whether the service's name resolves to one stable address, rather than to the addresses of its tasks.
-    pub has_stable_address: bool,
-    /// Whether the service's single task writes to a host path, or shares a host path with a service that writes to it.
-    pub has_host_data: bool,
-    /// Whether a deployment stops the old task before it starts the new task.
-    pub stops_first: bool,
-    /// Whether the service has `restart: "no"`.
-    pub runs_once: bool,
-    pub depends_on: Vec<Dependency>,
-    /// The strongest condition that another service waits for.
-    pub awaited: Option<Condition>,
-    /// The service named in `network_mode: service:NAME`. This service becomes a container in that service's task.
-    pub(super) joins: Option<String>,
-    /// The `links`, as pairs of another service and its alias.
-    pub(super) links: Vec<(String, String)>,
+/// A service's name is a part of the names of its volumes and its repository, which may have 255 characters.
+const NAME_MAX: usize = 180;
+
+fn validate_name(name: &str, item: &Item) -> Result<()> {
+    if name.len() > NAME_MAX {
+        return Err(item.error(format!(
+            "the name has {} characters, and the limit is {NAME_MAX}; shorten it",
+            name.len()
+        )));
+    }
+    if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        || !super::networks::is_dotted(name)
+    {
+        return Err(item.error("a service's name must start with a letter or a digit, and may contain only letters, digits, hyphens, underscores, and dots between words"));
+    }
+    Ok(())
 }
 
-#[derive(Clone)]
-pub struct Dependency {
-    pub name: String,
-    pub condition: Condition,
-    pub is_required: bool,
-    /// Whether deploying the dependency also restarts the dependent service.
-    pub restarts: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
-    Started,
-    Healthy,
-    /// The dependency must complete successfully, so it runs once as a standalone task.
-    Completed,
-}
-
-impl Service {
-    pub fn is_job(&self) -> bool {
-        self.awaited == Some(Condition::Completed)
-    }
-
-    pub fn has_own_address(&self) -> bool {
-        self.definition["networkMode"] == "awsvpc"
-    }
-
-    /// Whether it has at most one task, so that its volumes can be sticky.
-    #[must_use]
-    pub fn is_single(&self) -> bool {
-        self.replicas.is_some_and(|count| count <= 1)
-    }
-
-    fn validate_name(&self, item: &Item) -> Result<()> {
-        if self.family.len() > NAME_MAX {
-            return Err(item.error(format!(
-                "the name {:.128} has {} characters, and the limit is {NAME_MAX}; shorten the service's name, or choose a shorter project name with -p",
-                self.family,
-                self.family.len()
+/// Reads the number of replicas and the endpoint mode. `given` is the number from the command line.
+fn read_deploy(
+    service: &mut Service,
+    deploy: &mut Item,
+    scale: &Item,
+    given: Option<u32>,
+) -> Result<()> {
+    let count = given
+        .or(deploy.take("replicas").parse("a number")?)
+        .or(scale.parse("a number")?);
+    service.sets_replicas = count.is_some();
+    service.replicas = match deploy.take("mode").text()?.as_deref() {
+        Some("global") if given.is_some() => {
+            return Err(deploy.error("--scale does not apply to the mode global"));
+        }
+        Some("global") => None,
+        None | Some("replicated") => Some(count.unwrap_or(1)),
+        Some(other) => return Err(deploy.error(format!("the mode {other} is not supported"))),
+    };
+    service.has_stable_address = match deploy.take("endpoint_mode").text()?.as_deref() {
+        None | Some("vip") => true,
+        Some("dnsrr") => false,
+        Some(other) => {
+            return Err(deploy.error(format!(
+                "the endpoint_mode {other} is neither vip nor dnsrr"
             )));
         }
-        if !self
-            .name
-            .starts_with(|first: char| first.is_ascii_alphanumeric())
-            || !super::networks::is_name(&self.name)
-        {
-            return Err(item.error("a service's name must start with a letter or a digit, and may contain only letters, digits, hyphens, underscores, and dots between words"));
-        }
-        Ok(())
-    }
-
-    fn read_deploy(&mut self, deploy: &mut Item, scale: &Item) -> Result<()> {
-        let count = deploy
-            .take("replicas")
-            .parse("a number")?
-            .or(scale.parse("a number")?)
-            .unwrap_or(1);
-        self.replicas = match deploy.take("mode").text()?.as_deref() {
-            Some("global") => None,
-            None | Some("replicated") => Some(count),
-            Some(other) => return Err(deploy.error(format!("the mode {other} is not supported"))),
-        };
-        self.has_stable_address = match deploy.take("endpoint_mode").text()?.as_deref() {
-            None | Some("vip") => true,
-            Some("dnsrr") => false,
-            Some(other) => {
-                return Err(deploy.error(format!(
-                    "the endpoint_mode {other} is neither vip nor dnsrr"
-                )));
-            }
-        };
-        Ok(())
-    }
+    };
+    Ok(())
 }
 
 /// Translates the restart policy into the extension `completes_within`.
-fn completes_within_s(restart: &Item, deploy: &Item, service: &Service) -> Result<u32> {
+fn completes_within_s(restart: &Item, deploy: &Item, is_server: bool) -> Result<u32> {
     let of_swarm = deploy
         .value
         .get("restart_policy")
@@ -132,15 +77,22 @@ fn completes_within_s(restart: &Item, deploy: &Item, service: &Service) -> Resul
         "always" | "unless-stopped" | "any" => 0,
         "no" | "none" | "false" => u32::MAX,
         "" | "on-failure" => {
-            if service.ports.is_empty() {
-                COMPLETES_WITHIN_S
-            } else {
+            if is_server {
                 0
+            } else {
+                COMPLETES_WITHIN_S
             }
         }
         _ => return Err(restart.error("expected no, always, on-failure or unless-stopped")),
     };
     Ok(seconds)
+}
+
+/// Whether the service ends when its task exits with code 0.
+pub fn may_complete(service: &Service) -> bool {
+    let label = &service.definition["containerDefinitions"][0]["dockerLabels"][extensions::LABEL];
+    serde_json::from_str::<Extensions>(label.as_str().unwrap_or_default())
+        .is_ok_and(|it| it.completes_within > 0)
 }
 
 fn port_mappings(ports: &[Port]) -> Value {
@@ -162,15 +114,17 @@ impl Reader {
         name: &str,
         mut item: Item,
         is_awaited: bool,
+        scale: Option<u32>,
     ) -> Result<Service> {
         let mut service = Service {
             name: name.to_owned(),
             family: self.project.family(name),
             ..Service::default()
         };
-        service.validate_name(&item)?;
+        validate_name(name, &item)?;
         let (mut deploy, mut container) = (item.take("deploy"), self.container(name, &mut item)?);
-        service.read_deploy(&mut deploy, &item.take("scale"))?;
+        read_deploy(&mut service, &mut deploy, &item.take("scale"), scale)?;
+        let site = domains::Site::read(name, &mut item, &deploy, &container);
         container["healthCheck"] = self.health_check(item.take("healthcheck"), is_awaited)?;
         let (cpu, mounts) = (
             self.resources(&mut item, deploy.take("resources"), &mut container)?,
@@ -207,10 +161,13 @@ impl Reader {
         }
         self.connect(&mut item, &mut container, &mut service)?;
         self.dependencies(&mut item, &mut service)?;
+        let is_server = !service.ports.is_empty() || site.is_declared();
+        self.sites.push(site);
         self.extensions.completes_within =
-            completes_within_s(&item.take("restart"), &deploy, &service)?;
+            completes_within_s(&item.take("restart"), &deploy, is_server)?;
         service.runs_once = self.extensions.completes_within == u32::MAX;
-        container["essential"] = (service.joins.is_none() || !service.runs_once).into();
+        container["essential"] =
+            (!self.relations.joins.contains_key(name) || !service.runs_once).into();
         let extensions = std::mem::take(&mut self.extensions);
         container["dockerLabels"][extensions::LABEL] = (extensions != Extensions::default())
             .then(|| json!(extensions).to_string())
@@ -259,7 +216,8 @@ impl Reader {
             "" | "bridge" | "default" => "awsvpc",
             own @ ("host" | "none") => own,
             other => {
-                service.joins = Some(
+                self.relations.joins.insert(
+                    service.name.clone(),
                     other
                         .strip_prefix("service:")
                         .ok_or_else(|| mode.error("expected host, none, bridge or service:NAME"))?
@@ -274,8 +232,7 @@ impl Reader {
             .text()?
             .filter(|it| !it.is_empty())
             .unwrap_or_else(|| format!("{}-{}-1", self.project.written_name, service.name));
-        // `expose` has no effect, because every port is open to the other services of the same networks.
-        item.take("expose");
+
         self.resolver(item, container, service.definition["networkMode"] != "host")?;
         if !service.has_own_address() {
             if mode.value == "host" {
@@ -342,7 +299,11 @@ impl Reader {
             if !super::networks::is_name(alias) {
                 return Err(item.error(format!("the link {alias:.128} is not a valid host name")));
             }
-            service.links.push((name.to_owned(), alias.to_lowercase()));
+            self.relations
+                .links
+                .entry(service.name.clone())
+                .or_default()
+                .push((name.to_owned(), alias.to_lowercase()));
             service.depends_on.push(Dependency {
                 name: name.to_owned(),
                 condition: Condition::Started,

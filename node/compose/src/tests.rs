@@ -328,3 +328,148 @@ fn two_included_files_cannot_define_one_service() {
     );
     assert!(project("include: [a.yaml, a.yaml]", &files).is_ok());
 }
+
+fn urls(project: &Project) -> Vec<String> {
+    project
+        .services
+        .iter()
+        .flat_map(|it| &it.domains)
+        .map(|it| format!("{} {}", it.url, it.container_port))
+        .collect()
+}
+
+#[test]
+fn x_quorate_gives_domains_and_refuses_mistakes() {
+    let with = |keys: &str| {
+        project(
+            &format!("services: {{a: {{image: i, ports: ['81:3000'], x-quorate: {keys}}}}}"),
+            &[],
+        )
+    };
+    let good = with("[{host: A.test}, {hosts: [b.test], tls: false, port: 9, public_port: 82}]");
+    assert_eq!(
+        urls(&good.unwrap()),
+        ["https://a.test 3000", "http://b.test:82 9"]
+    );
+    for (keys, expected) in [
+        ("{hots: a.test}", "hots is unknown"),
+        ("a.test", "expected a mapping"),
+        ("{host: 'a.test/x'}", "not a host name"),
+        ("{host: [a.test, a.test]}", "already leads"),
+        ("{host: a.test, port: 0}", "expected a port"),
+        ("{host: a.test, public_port: 81}", "needs port 81"),
+    ] {
+        assert!(
+            with(keys).is_err_and(|why| why.contains(expected)),
+            "{keys}"
+        );
+    }
+}
+
+#[test]
+fn traefik_labels_never_admit_more_than_traefik() {
+    let with = |more: &str| {
+        let text = "
+services:
+  a:
+    image: i
+    labels:
+      R.a.rule: Host(`a.test`) || Host(`b.test`)
+      R.a.tls.certresolver: le
+      traefik.http.services.a.loadbalancer.server.port: 3000
+";
+        project(
+            &format!("{text}{more}").replace("R.", "traefik.http.routers."),
+            &[],
+        )
+        .unwrap()
+    };
+    let open = with("");
+    assert_eq!(urls(&open), ["https://a.test 3000", "https://b.test 3000"]);
+    assert_eq!(
+        open.notes.all(),
+        ["services.a.labels.traefik.http.routers.a.tls.certresolver: not applied"]
+    );
+    for more in [
+        "      R.a.middlewares: auth@file",
+        "      R.a.entrypoints: vpn",
+        "      R.a.tls.options: mutual",
+        "      R.b.rule: Host(`a.test`) && PathPrefix(`/admin`)",
+        "  b: {image: i, labels: ['R.b.rule=PathPrefix(`/admin`)']}",
+        "  proxy: {image: 'traefik:3', ports: ['443:443']}",
+    ] {
+        let closed = with(more);
+        assert!(
+            urls(&closed).is_empty() && !closed.notes.risks.is_empty(),
+            "{more}"
+        );
+    }
+    let published = with("    ports: ['80:3000']");
+    assert!(urls(&published).is_empty() && published.notes.risks.is_empty());
+}
+
+#[test]
+fn the_specification_has_the_origin_the_variables_and_missing_paths() {
+    let text = "services: {a: {image: 'i:${V:-1}', environment: [TAG, KEY], volumes: [./gone:/d]}}";
+    let config = "[remote \"origin\"]\n url = https://me:token@git.test:8443/a/b.git";
+    let found = project(text, &[(".env", ""), (".git/config", config)])
+        .unwrap()
+        .specification("laptop");
+    assert_eq!(
+        json!(found.variables),
+        json!({"KEY": "blank", "TAG": "set", "V": "defaulted"})
+    );
+    assert_eq!(found.origin.repository, "git.test/a/b");
+    assert_eq!(json!(found.origin.files), json!([".env", "compose.yaml"]));
+    assert!(
+        found
+            .directories
+            .values()
+            .any(|it| it.path == "gone" && it.is_empty && !it.has_seed)
+    );
+    assert!(!found.services[0].sets_replicas);
+}
+
+#[test]
+fn long_names_work_and_stay_distinct() {
+    let [fits, long, longer] = [62, 63, 64].map(|it| project_name(&"a".repeat(it)).unwrap());
+    assert_eq!(fits, "a".repeat(62));
+    assert!(long.len() == 62 && long != longer);
+    assert!(
+        project(
+            &format!("services: {{{}: {{image: i}}}}", "s".repeat(100)),
+            &[]
+        )
+        .is_ok()
+    );
+}
+
+#[test]
+fn repeated_includes_are_bounded() {
+    let [top, a, b] = ["a,", "b,", "c,"].map(|it| format!("include: [{}]", it.repeat(200)));
+    assert!(
+        project(&top, &[("a", &a), ("b", &b), ("c", "{}")])
+            .is_err_and(|why| why.contains("include each file only once"))
+    );
+}
+
+#[test]
+fn data_that_compose_keeps_under_another_name_is_a_risk() {
+    let text = "services: {a: {image: i, volumes: ['data:/d', /anonymous]}}\nvolumes: {data: }";
+    let project = project(text, &[]).unwrap();
+    let volumes = quorate_presentation::list(&project.services[0].definition, "/volumes");
+    let new = volumes
+        .iter()
+        .map(|it| quorate_presentation::text(it, "/name"))
+        .collect();
+    let engine = handover::Engine {
+        containers: vec![json!({
+            "Config": {"Labels": {"com.docker.compose.service": "a"}},
+            "Mounts": [{"Type": "volume", "Name": "0f", "Destination": "/anonymous"}],
+        })],
+        volumes: vec![json!({"Name": "my_shop_data"})],
+        runs_all_tasks: true,
+    };
+    assert_eq!(project.handover_risks(&new, &engine).len(), 2);
+    assert!(project.handover_risks(&BTreeSet::new(), &engine).is_empty());
+}

@@ -10,8 +10,6 @@ use super::item::{Item, Result};
 use super::merge::clean;
 use super::push;
 
-/// The [`SOURCE_LABEL`](super::SOURCE_LABEL) of a volume that the image declares.
-pub const IMAGE_SOURCE: &str = "image";
 /// Internal keys of an anonymous mount: the service that owns the volume, and whether the service's image declares the volume.
 pub(super) const OWNER: &str = "x-owner";
 pub(super) const IS_OF_IMAGE: &str = "x-image";

@@ -1,6 +1,9 @@
 //! `.env` files, and the substitution of variables in a Compose file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use quorate_responses::project::Variable;
 
 /// The size limit for one value after substitution. It also bounds the growth of variables that refer to each other.
 const VALUE_MAX_BYTES: usize = 65_536;
@@ -11,6 +14,10 @@ pub(super) struct Variables {
     pub(super) values: BTreeMap<String, String>,
     /// The variables that were used without a value or a default.
     pub(super) unset: BTreeSet<String>,
+    /// Every variable that was used, with its worst outcome.
+    pub(super) used: BTreeMap<String, Variable>,
+    /// The Compose files and env files that were read.
+    pub(super) files: BTreeSet<PathBuf>,
 }
 
 fn name_length(text: &str) -> usize {
@@ -23,6 +30,29 @@ fn name_length(text: &str) -> usize {
 }
 
 impl Variables {
+    /// Takes over what a clone of these variables has recorded.
+    pub(super) fn keep_records_of(&mut self, scope: Self) {
+        self.unset = scope.unset;
+        self.used = scope.used;
+        self.files = scope.files;
+    }
+
+    fn record(&mut self, name: &str, result: &str) {
+        let state = match self.values.get(name) {
+            Some(value) if !value.is_empty() => Variable::Set,
+            _ if result.is_empty() => Variable::Blank,
+            _ => Variable::Defaulted,
+        };
+        let known = self.used.entry(name.to_owned()).or_insert(state);
+        *known = state.max(*known);
+    }
+
+    /// The value for an assignment that has only a name.
+    pub(super) fn pass_through(&mut self, name: &str) -> Option<String> {
+        self.record(name, "");
+        self.values.get(name).cloned()
+    }
+
     /// Replaces `$NAME`, `${NAME}`, and forms with a modifier such as `${NAME:-default}`. `$$` is a dollar sign.
     pub(super) fn substitute(&mut self, text: &str) -> Result<String, String> {
         let (mut result, mut rest) = (String::new(), text);
@@ -52,7 +82,7 @@ impl Variables {
             .get(name)
             .filter(|value| !modifier.starts_with(':') || !value.is_empty())
             .cloned();
-        match (
+        let result = match (
             modifier
                 .strip_prefix(':')
                 .unwrap_or(modifier)
@@ -76,7 +106,9 @@ impl Variables {
             _ => Err(format!(
                 "${{{expression}}} is not a variable; write $$ for a dollar sign"
             )),
-        }
+        }?;
+        self.record(name, &result);
+        Ok(result)
     }
 
     /// Parses a `.env` file. A value can refer to `self.values` and to earlier assignments. A bare name takes its value from `self.values`.
@@ -113,7 +145,7 @@ impl Variables {
                 Some(value) => scope
                     .value(value, &mut lines.by_ref().map(|(_, line)| line))
                     .map(Some),
-                None => Ok(self.values.get(name).cloned()),
+                None => Ok(scope.pass_through(name)),
             };
             if let Some(value) = value.map_err(|error| format!("line {number}: {error}"))? {
                 bytes += value.len();
@@ -128,7 +160,7 @@ impl Variables {
                 assigned.insert(name.to_owned(), value);
             }
         }
-        self.unset = scope.unset;
+        self.keep_records_of(scope);
         Ok(assigned)
     }
 

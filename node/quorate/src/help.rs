@@ -2,8 +2,12 @@
 
 use clap::Command;
 
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     ("start here", "dev launch up down status console"),
+    (
+        "work on a Compose project",
+        "ps restart run cp rollback project",
+    ),
     (
         "deploy",
         "deploy service task schedule secret image volume lb check",

@@ -168,21 +168,9 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Deploy the services of a Compose file. Shows a plan, and then changes only what differs from the file
-    Up {
-        #[command(flatten)]
-        args: commands::compose::UpArgs,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-    /// Remove a Compose project that `quorate up` deployed. Volumes are kept
-    Down {
-        #[command(flatten)]
-        args: commands::compose::ProjectArgs,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-    /// Show the output of a service's tasks, or of one task
+    #[command(flatten)]
+    Compose(commands::compose::ComposeCommand),
+    /// Show the output of a Compose project, a service or a task
     Logs {
         #[command(flatten)]
         args: commands::logs::LogsArgs,
@@ -548,12 +536,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Launch { args, client_args } => {
             Box::pin(commands::launch::run(&args, &client_args)).await
         }
-        Command::Up { args, client_args } => {
-            Box::pin(commands::compose::up(&args, &client_args)).await
-        }
-        Command::Down { args, client_args } => {
-            Box::pin(commands::compose::down(&args, &client_args)).await
-        }
+        Command::Compose(command) => Box::pin(commands::compose::run(command)).await,
         Command::Capacity { client_args } => commands::capacity::run(&client_args).await,
         Command::Doctor(args) => commands::doctor::run(&args).await,
         Command::Debug {

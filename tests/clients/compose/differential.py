@@ -49,7 +49,8 @@ for members, line in cases():
         service = json.loads(theirs.replace("$$", "$"))["services"]["a"]
         theirs = service.get("environment", {}).get("A"), service.get("labels", {}).get("A"), service["command"]
         compared += 1
-    if ours := output(QUORATE, "up", "--detach"):
+    # A case may blank the value of the case before it.
+    if ours := output(QUORATE, "up", "--detach", "--accept-risks"):
         container = ecs.describe_task_definition(taskDefinition="p-a")["taskDefinition"]["containerDefinitions"][0]
         ours = {one["name"]: one["value"] for one in container["environment"]}.get("A"), container["dockerLabels"].get("A"), container.get("command")
     if ours != theirs:

@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::compose::Scope;
 use super::logs::warn;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
@@ -26,8 +27,14 @@ const BROKEN_PIPE: i32 = 141;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExecArgs {
+    /// A service's name in the Compose file or in the cluster, or a task's id, unique id prefix or ARN
+    #[arg(value_name = "SERVICE|TASK")]
+    target: String,
     #[command(flatten)]
-    target: TargetArgs,
+    scope: Scope,
+    /// Run the command as this user [default: root]
+    #[arg(long, short, value_name = "USER[:GROUP]")]
+    user: Option<String>,
     /// Allocate a terminal. This is the default if standard input and output are terminals
     #[arg(long, short)]
     tty: bool,
@@ -37,8 +44,8 @@ pub(crate) struct ExecArgs {
     /// Accepted so that `-it` works as in Docker. Standard input is always forwarded
     #[arg(long = "interactive", short = 'i')]
     _interactive: bool,
-    /// The command and its arguments, after `--`
-    #[arg(last = true, default_value = "sh")]
+    /// The command and its arguments
+    #[arg(trailing_var_arg = true, default_value = "sh")]
     command: Vec<String>,
 }
 
@@ -74,24 +81,56 @@ fn terminal_size() -> TerminalSize {
     })
 }
 
-pub(crate) async fn run(args: &ExecArgs, client: &Client) -> Result<(), Failure> {
-    let task = args.target.running_task(client).await?;
-    let command = shlex::try_join(args.command.iter().map(String::as_str))
+pub(super) fn failed(error: io::Error) -> Failure {
+    Failure::new(Exit::Failed, "the session failed").because(error)
+}
+
+/// Starts a command in a running task of the target.
+pub(super) async fn open(
+    client: &Client,
+    target: &TargetArgs,
+    words: &[&str],
+    user: Option<&str>,
+    terminal: Option<TerminalSize>,
+) -> Result<(SessionInput, SessionOutput), Failure> {
+    let task = target.running_task(client).await?;
+    let command = shlex::try_join(words.iter().copied())
         .map_err(|error| Failure::new(Exit::Usage, "the command is invalid").because(error))?;
-    let request = json!({"cluster": args.target.cluster, "task": task.task_arn, "container": args.target.container, "command": command, "interactive": true});
+    let mut request = json!({"cluster": target.cluster, "task": task.task_arn, "container": target.container, "command": command, "interactive": true});
+    let answer = match user {
+        Some(user) => {
+            request["user"] = user.into();
+            client
+                .call_quorate("ExecuteCommandAsUser", request)
+                .await
+                .map_err(super::compose::refusal)?
+        }
+        None => client.call("ExecuteCommand", request).await?,
+    };
+    let started: ecs::ExecuteCommandResponse = answer.typed()?;
+    client
+        .open_session(&started.session.json, terminal)
+        .await
+        .map_err(failed)
+}
+
+pub(crate) async fn run(args: &ExecArgs, client: &Client) -> Result<(), Failure> {
+    let target = args.scope.target(client, &args.target).await?;
+    let words = Vec::from_iter(args.command.iter().map(String::as_str));
     let has_terminal =
         args.tty || !args.no_tty && io::stdin().is_terminal() && io::stdout().is_terminal();
-    let session: ecs::ExecuteCommandResponse =
-        client.call("ExecuteCommand", request).await?.typed()?;
-    let failed = |error| Failure::new(Exit::Failed, "the session failed").because(error);
-    let (input, output) = client
-        .open_session(&session.session.json, has_terminal.then(terminal_size))
-        .await
-        .map_err(failed)?;
+    let (input, output) = open(
+        client,
+        &target,
+        &words,
+        args.user.as_deref(),
+        has_terminal.then(terminal_size),
+    )
+    .await?;
     let _raw = has_terminal.then(RawMode::enter);
     let session = async {
         tokio::select! {
-            code = copy_output(output) => code.map_err(failed),
+            code = copy_output(output, io::stdout()) => code.map_err(failed),
             // Input errors are ignored: if the command has ended, the output stream delivers its exit code.
             never = async { drop(copy_input(input, has_terminal).await); std::future::pending().await } => never,
         }
@@ -130,12 +169,13 @@ async fn copy_input(mut input: SessionInput, has_terminal: bool) -> io::Result<(
 }
 
 /// The output is passed on unchanged, as by ssh.
-async fn copy_output(mut output: SessionOutput) -> io::Result<i32> {
+pub(super) async fn copy_output(
+    mut output: SessionOutput,
+    mut to: impl io::Write,
+) -> io::Result<i32> {
     loop {
         let written = match output.next().await? {
-            SessionEvent::Stdout(bytes) => io::stdout()
-                .write_all(&bytes)
-                .and_then(|()| io::stdout().flush()),
+            SessionEvent::Stdout(bytes) => to.write_all(&bytes).and_then(|()| to.flush()),
             SessionEvent::Stderr(bytes) => io::stderr().write_all(&bytes),
             SessionEvent::Notice(text) => {
                 warn(&text);

@@ -1,5 +1,6 @@
-//! `quorate logs`: the merged output of a service's tasks, or that of one task.
+//! `quorate logs`: the merged output of a Compose project, of services, or of tasks.
 
+use std::collections::VecDeque;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
+use super::compose::Scope;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::Format;
@@ -25,8 +27,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
+    /// A service's name in the Compose file or in the cluster, or a task's id, unique id prefix or ARN [default: every service of the project]
+    #[arg(value_name = "SERVICE|TASK")]
+    targets: Vec<String>,
     #[command(flatten)]
-    target: TargetArgs,
+    scope: Scope,
     /// Keep printing new lines, also those of tasks that start later
     #[arg(long, short)]
     follow: bool,
@@ -145,43 +150,103 @@ impl Prefix {
     }
 }
 
-pub(crate) async fn run(args: &LogsArgs, client_args: &ClientArgs) -> Result<(), Failure> {
-    let (client, target) = (client_args.access.client()?, &args.target);
+/// The output of one service or task.
+struct Stream<'a> {
+    reader: LogReader<'a>,
+    prefix: Prefix,
+    unprinted: VecDeque<admin::LogEvent>,
+    has_more: bool,
+}
+
+async fn open<'a>(
+    client: &'a Client,
+    args: &LogsArgs,
+    target: &TargetArgs,
+) -> Result<Stream<'a>, Failure> {
     let mut request = json!({
         "cluster": target.cluster, "container": target.container.as_deref().unwrap_or_default(), "startTime": args.since.unwrap_or(0),
         "acceptsPartial": !args.follow, "tail": args.tail, "grep": args.grep.as_deref().unwrap_or_default(),
     });
-    let (containers, is_service) = match target.resolve(&client).await? {
+    let (containers, is_service) = match target.resolve(client).await? {
         Target::Service(service) => {
             request["service"] = service.into();
             (None, true)
         }
         Target::Task(id) => {
             request["task"] = id.as_str().into();
-            (containers_of(&client, target, &id).await?, false)
+            (containers_of(client, target, &id).await?, false)
         }
     };
     let is_named = target.container.is_some();
+    let is_merged = is_service || args.targets.len() != 1;
     let prefix = Prefix {
         time: args.timestamps,
-        task: is_service,
-        container: is_service || !is_named && containers.is_none_or(|count| count > 1),
+        task: is_merged,
+        container: is_merged || !is_named && containers.is_none_or(|count| count > 1),
     };
-    let (mut reader, mut is_empty) = (LogReader::new(&client, request), true);
-    loop {
-        let page = reader.next().await?;
-        let events = &page.events;
-        let lines = events
-            .iter()
-            .map(|event| prefix.render_as(client_args.output, event));
-        match io::stdout().write_all(lines.collect::<String>().as_bytes()) {
+    Ok(Stream {
+        reader: LogReader::new(client, request),
+        prefix,
+        unprinted: VecDeque::new(),
+        has_more: true,
+    })
+}
+
+impl Stream<'_> {
+    fn needs_page(&self) -> bool {
+        self.has_more && self.unprinted.is_empty()
+    }
+}
+
+/// Renders events in the order of their times, until a stream's next event is not read yet.
+fn merge(streams: &mut [Stream<'_>], format: Format) -> String {
+    let mut lines = String::new();
+    while !streams.iter().any(Stream::needs_page)
+        && let Some(oldest) = streams
+            .iter_mut()
+            .filter(|it| !it.unprinted.is_empty())
+            .min_by_key(|it| it.unprinted[0].timestamp)
+        && let Some(event) = oldest.unprinted.pop_front()
+    {
+        lines += &oldest.prefix.render_as(format, &event);
+    }
+    lines
+}
+
+pub(crate) async fn run(args: &LogsArgs, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
+    let mut streams = Vec::new();
+    for name in &args.targets {
+        streams.push(open(&client, args, &args.scope.target(&client, name).await?).await?);
+    }
+    if args.targets.is_empty() {
+        for target in args.scope.all_targets(&client).await? {
+            match open(&client, args, &target).await {
+                // The service is not deployed yet, or the job's output has expired.
+                Err(failure) if failure.code == Exit::NotFound as u8 => {}
+                other => streams.push(other?),
+            }
+        }
+    }
+    let mut is_empty = true;
+    while !streams.is_empty() {
+        for stream in streams.iter_mut().filter(|it| it.needs_page()) {
+            let page = stream.reader.next().await?;
+            stream.has_more = page.has_more;
+            stream.unprinted = page.events.into();
+        }
+        let lines = merge(&mut streams, client_args.output);
+        match io::stdout().write_all(lines.as_bytes()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             other => other?,
         }
-        is_empty &= events.is_empty();
-        match (page.has_more, args.follow) {
+        is_empty &= lines.is_empty();
+        match (streams.iter().any(|it| it.has_more), args.follow) {
             (true, _) => {}
-            (false, true) => sleep(POLL).await,
+            (false, true) => {
+                sleep(POLL).await;
+                streams.iter_mut().for_each(|it| it.has_more = true);
+            }
             (false, false) => break,
         }
     }

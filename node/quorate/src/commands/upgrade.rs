@@ -146,27 +146,6 @@ fn names(nodes: &[u64]) -> String {
     }
 }
 
-/// Fails if the cluster is too old for `quorate up`. An older cluster would store the settings without applying them.
-pub(crate) async fn require_compose(client: &quorate_client::Client) -> Result<(), Failure> {
-    use crate::response::Typed as _;
-    const NEEDED: u32 = 15;
-    let plan: admin::UpgradePlan = client
-        .call_quorate("DescribeUpgrade", json!({}))
-        .await?
-        .typed()?;
-    if plan.state_version >= NEEDED {
-        return Ok(());
-    }
-    Err(Failure::new(
-        crate::failure::Exit::Failed,
-        format!(
-            "this needs state version {NEEDED}, and the cluster has {}",
-            plan.state_version
-        ),
-    )
-    .next("upgrade the nodes (see `quorate upgrade plan`), or use the same version of `quorate` as the nodes"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

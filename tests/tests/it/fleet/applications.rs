@@ -59,3 +59,8 @@ async fn slow_launch_serves_through_changes_and_mistakes() {
 async fn slow_an_older_project_is_not_updated_at_a_risk() {
     run("compose/older.py", &[]).await;
 }
+
+#[tokio::test]
+async fn slow_habits_domains_and_moving_data_in() {
+    run("compose/habits.py", &[]).await;
+}

@@ -72,7 +72,7 @@ async fn up_changes_only_what_differs_and_down_removes_it_all() {
         assert_eq!(changes(&["up", "--detach"]), [""; 0]);
         planned
     };
-    assert_eq!(up(FILE, "TAG=1\nKEY=a").len(), 13);
+    assert_eq!(up(FILE, "TAG=1\nKEY=a").len(), 14);
     let redeployed = ["update task definition shop-web", "update service shop-web"];
     assert_eq!(up(FILE, "TAG=2\nKEY=a"), redeployed);
     assert_eq!(
@@ -95,8 +95,8 @@ async fn up_changes_only_what_differs_and_down_removes_it_all() {
         .replace("  db:\n    image: db\n    volumes: [\"data:/data\"]\n", "");
     assert_eq!(
         up(&smaller, "TAG=2\nKEY=b").join(", "),
-        "remove service shop-db, remove task definition shop-db, update task definition shop-web, \
-         update service shop-web, remove port 5353, remove name db.shop.local"
+        "remove service shop-db, remove task definition shop-db, remove name db.shop.local, \
+         update task definition shop-web, update service shop-web, remove port 5353"
     );
     let (code, _, error) = operator.run(&["up", file.to_str().unwrap(), "-p", "other"]);
     assert!(

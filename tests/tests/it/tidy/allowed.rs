@@ -18,7 +18,11 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     ),
     (
         "quorate-compose",
-        &["quorate-presentation", "quorate-resources"],
+        &[
+            "quorate-presentation",
+            "quorate-resources",
+            "quorate-responses",
+        ],
     ),
     (
         "quorate-console",

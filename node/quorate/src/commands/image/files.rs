@@ -124,7 +124,18 @@ fn unreadable(seed: &Seed) -> impl Fn(io::Error) -> Failure {
 
 impl Files {
     pub(crate) fn read(seed: &Seed) -> Result<Self, Failure> {
-        let (entries, mut hasher) = (list(seed).map_err(unreadable(seed))?, Sha256::new());
+        Self::hash(seed, list(seed).map_err(unreadable(seed))?)
+    }
+
+    /// Reads the files only if they are readable, and small enough to read at every `up`.
+    pub(crate) fn read_if_small(seed: &Seed) -> Option<Self> {
+        let entries = list(seed).ok()?;
+        let size: u64 = entries.iter().map(|it| it.metadata.len()).sum();
+        (size <= quorate_compose::CONTENT_BYTES_MAX).then(|| Self::hash(seed, entries).ok())?
+    }
+
+    fn hash(seed: &Seed, entries: Vec<Entry>) -> Result<Self, Failure> {
+        let mut hasher = Sha256::new();
         hasher.update(format!("{:?} {:?}", seed.mount_points, seed.mounted_files));
         for Entry {
             path,
@@ -142,10 +153,6 @@ impl Files {
             entries,
             tag: hex::encode(&hasher.finalize()[..16]),
         })
-    }
-
-    pub(crate) fn is_empty(seed: &Seed) -> bool {
-        seed.path.read_dir().is_ok_and(|mut it| it.next().is_none())
     }
 
     fn pack(&self) -> io::Result<File> {

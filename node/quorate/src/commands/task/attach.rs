@@ -20,7 +20,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// Follows the task until it stops. `container` selects the container whose exit code is returned. The task must start within
 /// `start_limit`.
-pub(super) async fn attach(
+pub(crate) async fn attach(
     client: &Client,
     task: &ecs::Task,
     container: Option<&str>,

@@ -12,8 +12,10 @@ use quorate_responses::{WithJson, admin, ecs};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+pub(crate) use self::attach::attach;
 pub(crate) use self::overrides::Overrides;
-use self::view::{refused, tasks_table};
+pub(crate) use self::view::refused;
+use self::view::tasks_table;
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
@@ -198,7 +200,7 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
         failures,
     } = value;
     if let Some(task) = tasks.first().filter(|_| args.attach) {
-        return attach::attach(
+        return attach(
             client,
             task,
             args.overrides.container.as_deref(),

@@ -6,7 +6,7 @@ use crate::failure::{Exit, Failure};
 use crate::render::{row, short, table};
 
 /// Combines the `failures` of a response into one error, if there are any.
-pub(super) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
+pub(crate) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
     let one = |failure: &ecs::Failure| {
         let parts = [short(&failure.arn), &failure.reason, &failure.detail];
         parts

@@ -1,0 +1,113 @@
+//! Finds the data that Docker Compose has on this machine, and that a project's new volumes would miss.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use quorate_presentation::{list, text};
+use serde_json::Value;
+
+use super::Project;
+use super::mounts::STICKY_LABEL;
+
+/// What the local Docker engine has, as `docker inspect` prints it.
+#[derive(Default)]
+pub struct Engine {
+    /// The containers with the label of the Compose project.
+    pub containers: Vec<Value>,
+    /// The existing volumes among [`Project::docker_volumes`].
+    pub volumes: Vec<Value>,
+    /// Whether every instance of the cluster is on this machine.
+    pub runs_all_tasks: bool,
+}
+
+/// A directory that cannot be read from here is assumed to have data.
+fn may_have_data(path: &str) -> bool {
+    Path::new(path)
+        .read_dir()
+        .map_or(true, |mut it| it.next().is_some())
+}
+
+fn way_on(path: &str) -> String {
+    format!(
+        "to move the data in, mount a named volume that has `x-quorate: {{from: {path}}}`, and run `up` as root (see docs/how-to/compose.md)"
+    )
+}
+
+impl Project {
+    /// The names that Docker Compose gives to the project's named volumes.
+    pub fn docker_volumes(&self) -> impl Iterator<Item = &str> {
+        self.docker_volumes.values().map(String::as_str)
+    }
+
+    /// The volume that a Compose service mounts at a path.
+    fn volume_at(&self, service: &str, path: &str) -> Option<String> {
+        let container = self
+            .services
+            .iter()
+            .flat_map(|it| list(&it.definition, "/containerDefinitions"))
+            .find(|it| it["name"] == service.replace('.', "-"))?;
+        let point = list(container, "/mountPoints")
+            .iter()
+            .find(|it| Path::new(&text(it, "/containerPath")) == Path::new(path))?;
+        Some(text(point, "/sourceVolume"))
+    }
+
+    /// The ways in which `new_volumes` would start with other data than the services had under Docker Compose.
+    pub fn handover_risks(&self, new_volumes: &BTreeSet<String>, engine: &Engine) -> Vec<String> {
+        let mut risks = Vec::new();
+        let starts_empty = |name: &String| {
+            new_volumes.contains(name)
+                && self
+                    .seeds
+                    .get(name)
+                    .is_none_or(|it| super::binds::is_empty(&it.path))
+        };
+        for (name, path) in self.imports.iter().filter(|it| starts_empty(it.0)) {
+            risks.push(format!("volumes: {name} would start empty, because {} is missing or empty; correct or remove its x-quorate", path.display()));
+        }
+        for (name, in_docker) in self.docker_volumes.iter().filter(|it| starts_empty(it.0)) {
+            let found = engine
+                .volumes
+                .iter()
+                .find(|it| it["Name"] == *in_docker && it["Labels"][STICKY_LABEL].is_null());
+            let Some(path) = found
+                .map(|it| text(it, "/Mountpoint"))
+                .filter(|it| may_have_data(it))
+            else {
+                continue;
+            };
+            let why = match name == in_docker {
+                true if engine.runs_all_tasks => continue,
+                true => "the task may be placed on another machine".to_owned(),
+                false => format!("the cluster names the volume {name}"),
+            };
+            risks.push(format!("volumes: the data in this machine's Docker volume {in_docker} would be left behind, because {why}; {}", way_on(&path)));
+        }
+        // A task's container inherits Compose's labels from an image that Compose has built.
+        let is_task = |container: &Value| {
+            container["Config"]["Labels"]
+                .as_object()
+                .is_some_and(|all| all.keys().any(|it| it.starts_with("org.quorate.")))
+        };
+        for container in engine.containers.iter().filter(|it| !is_task(it)) {
+            if container["State"]["Running"] == true {
+                risks.push(format!("services: Docker Compose still runs the container {}, which may write to the project's data; run `docker compose stop` first", text(container, "/Name").trim_start_matches('/')));
+            }
+            let service = text(container, "/Config/Labels/com.docker.compose.service");
+            for mount in list(container, "/Mounts")
+                .iter()
+                .filter(|it| it["Type"] == "volume")
+            {
+                let [old, path, target] =
+                    ["/Name", "/Source", "/Destination"].map(|it| text(mount, it));
+                let new = self.volume_at(&service, &target).filter(starts_empty);
+                if new.is_some_and(|it| self.docker_volumes.get(&it) != Some(&old))
+                    && may_have_data(&path)
+                {
+                    risks.push(format!("services.{service}.volumes: {target} would start empty, while Docker Compose has its data in the volume {old}; {}", way_on(&path)));
+                }
+            }
+        }
+        risks
+    }
+}

@@ -1,0 +1,218 @@
+//! Turns a project into the specification that the cluster stores, with its origin and the fingerprints of its directories.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use quorate_presentation::{list, text};
+use quorate_responses::project::{Directory, Origin, Specification};
+use sha2::{Digest as _, Sha256};
+use walkdir::WalkDir;
+
+use super::{Project, Seed, Service, binds, domains, merge, text_file};
+
+/// A directory with more content is compared by the sizes and times of its files, so that `up` stays fast.
+pub const CONTENT_BYTES_MAX: u64 = 256 << 20;
+/// A directory with more entries cannot be uploaded, so the other entries are not looked at.
+const ENTRIES_MAX: usize = 1_000_000;
+
+/// Hashes names, contents and whether files are executable. Owners, other modes and `.git` differ between checkouts.
+fn fingerprint(path: &Path, mount_points: &BTreeSet<PathBuf>) -> io::Result<String> {
+    let mut hasher = Sha256::new();
+    if binds::is_empty(path) {
+        return Ok(hex::encode(&hasher.finalize()[..16]));
+    }
+    let root = path.canonicalize()?;
+    let name = |path: &Path| path.strip_prefix(&root).unwrap_or(path).to_owned();
+    let entries = WalkDir::new(&root)
+        .min_depth(root.is_dir().into())
+        .sort_by_file_name()
+        .into_iter()
+        .filter_entry(|it| it.file_name() != ".git" && !mount_points.contains(&name(it.path())))
+        .take(ENTRIES_MAX)
+        .map(|found| found.and_then(|it| Ok((it.metadata()?, it.into_path()))))
+        .collect::<Result<Vec<_>, _>>()?;
+    let bytes = entries
+        .iter()
+        .filter(|it| it.0.is_file())
+        .map(|it| it.0.len())
+        .fold(0, u64::saturating_add);
+    let mut piece = vec![0; 1 << 16];
+    for (metadata, path) in entries {
+        let name = name(&path);
+        if metadata.is_dir() {
+            hasher.update(format!("{}\0directory\0", name.display()));
+        } else if metadata.is_symlink() {
+            hasher.update(format!(
+                "{}\0link {}\0",
+                name.display(),
+                path.read_link()?.display()
+            ));
+        } else if metadata.is_file() {
+            hasher.update(format!(
+                "{}\0{} {}\0",
+                name.display(),
+                metadata.len(),
+                metadata.mode() & 0o100
+            ));
+            if bytes > CONTENT_BYTES_MAX {
+                hasher.update(format!("{} {}\0", metadata.mtime(), metadata.mtime_nsec()));
+                continue;
+            }
+            let mut file = File::open(path)?.take(metadata.len());
+            while let length @ 1.. = file.read(&mut piece)? {
+                hasher.update(&piece[..length]);
+            }
+        }
+    }
+    Ok(hex::encode(&hasher.finalize()[..16]))
+}
+
+/// Reduces a Git URL to `HOST/PATH`, without the credentials that the URL may contain.
+fn remote_name(url: &str) -> String {
+    let address = url.split_once("://").map_or(url, |it| it.1);
+    let address = address.rsplit('@').next().unwrap_or_default();
+    let separator = if url.contains("://") { '/' } else { ':' };
+    let (host, path) = address.split_once(separator).unwrap_or(("", address));
+    let host = host.split(':').next().unwrap_or_default().to_lowercase();
+    let path = path
+        .split('?')
+        .next()
+        .unwrap_or_default()
+        .trim_matches('/')
+        .trim_end_matches(".git");
+    format!("{host}/{path}")
+}
+
+/// The Git remote `origin`, followed by the directory's path in the repository.
+fn repository(directory: &Path) -> Option<String> {
+    let root = directory.ancestors().find(|it| it.join(".git").exists())?;
+    let mut git = root.join(".git");
+    // In a submodule or a linked work tree, files point to the real directory.
+    if let Ok(link) = text_file::text(&git) {
+        git = root.join(link.strip_prefix("gitdir:")?.trim());
+    }
+    if let Ok(common) = text_file::text(&git.join("commondir")) {
+        git.push(common.trim());
+    }
+    let config = text_file::text(&git.join("config")).ok()?;
+    let section = config
+        .split_once("[remote \"origin\"]")?
+        .1
+        .lines()
+        .map(str::trim);
+    let url = section
+        .take_while(|it| !it.starts_with('['))
+        .find_map(|it| it.strip_prefix("url")?.trim().strip_prefix('='))?;
+    let name = format!(
+        "{}/{}",
+        remote_name(url.trim()),
+        directory.strip_prefix(root).ok()?.display()
+    );
+    Some(name.trim_end_matches('/').to_owned())
+}
+
+/// The inode and its time of birth. The inode alone is reused as soon as a directory is deleted.
+fn directory_id(directory: &Path) -> Option<String> {
+    let found = fs::metadata(directory).ok()?;
+    let born = found
+        .created()
+        .ok()?
+        .duration_since(std::time::UNIX_EPOCH)
+        .ok()?;
+    (!born.is_zero()).then(|| format!("{}-{}", found.ino(), born.as_nanos()))
+}
+
+fn relative(path: &Path, directory: &Path) -> String {
+    let path = merge::clean(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
+    match path.strip_prefix(directory).unwrap_or(&path) {
+        same if same.as_os_str().is_empty() => ".".to_owned(),
+        other => other.display().to_string(),
+    }
+}
+
+pub(super) fn origin(directory: &Path, files: &BTreeSet<PathBuf>) -> Origin {
+    let name = |file: &PathBuf| {
+        let file = PathBuf::from(relative(file, directory));
+        let outside = directory
+            .ancestors()
+            .enumerate()
+            .find_map(|(depth, above)| Some((depth, file.strip_prefix(above).ok()?)));
+        let (depth, rest) = outside.unwrap_or((0, &file));
+        format!("{}{}", "../".repeat(depth), rest.display())
+    };
+    Origin {
+        machine: String::new(),
+        directory: directory.display().to_string(),
+        directory_id: directory_id(directory).unwrap_or_default(),
+        repository: repository(directory).unwrap_or_default(),
+        files: files.iter().map(name).collect(),
+    }
+}
+
+impl Project {
+    /// The specification, with images and secrets under their names in the file. This reads the mounted directories.
+    pub fn specification(&self, machine: &str) -> Specification {
+        let none = BTreeSet::new();
+        let directory = |path: &Path, seed: Option<&Seed>| Directory {
+            path: relative(path, Path::new(&self.origin.directory)),
+            is_empty: binds::is_empty(path),
+            fingerprint: fingerprint(path, seed.map_or(&none, |it| &it.mount_points))
+                .unwrap_or_default(),
+            has_seed: seed.is_some(),
+            image: None,
+        };
+        let seeded = self
+            .seeds
+            .iter()
+            .map(|(name, it)| (name.clone(), directory(&it.path, Some(it))));
+        let empty = self
+            .empty_paths
+            .iter()
+            .map(|(name, path)| (name.clone(), directory(path, None)));
+        Specification {
+            origin: Origin {
+                machine: machine.to_owned(),
+                ..self.origin.clone()
+            },
+            services: self.services.clone(),
+            disabled: self.disabled.clone(),
+            networks: self.networks.clone(),
+            directories: seeded.chain(empty).collect(),
+            variables: self.variables.clone(),
+        }
+    }
+
+    /// The service in whose tasks a Compose service runs.
+    pub fn service_of(&self, name: &str) -> Option<&Service> {
+        self.services.iter().find(|it| domains::runs(it, name))
+    }
+
+    /// The services that the cluster may deploy for the named Compose services: these services, their dependencies, and the services
+    /// that share a directory with any of them. Without names, these are all services.
+    pub fn selected(&self, names: &BTreeSet<String>) -> Vec<&Service> {
+        let directories = |service: &Service| {
+            let volumes = list(&service.definition, "/volumes")
+                .iter()
+                .map(|it| text(it, "/name"));
+            BTreeSet::from_iter(volumes.filter(|it| self.seeds.contains_key(it)))
+        };
+        let is_named = |service: &&Service| {
+            names.is_empty() || names.iter().any(|it| domains::runs(service, it))
+        };
+        let (mut selected, mut others): (Vec<_>, Vec<_>) = self.services.iter().partition(is_named);
+        for place in 0..self.services.len() {
+            let Some(&service) = selected.get(place) else {
+                break;
+            };
+            let own = directories(service);
+            selected.extend(others.extract_if(.., |other| {
+                service.depends_on.iter().any(|it| it.name == other.name)
+                    || !own.is_disjoint(&directories(other))
+            }));
+        }
+        selected
+    }
+}

@@ -1,0 +1,75 @@
+//! Asks this machine's Docker engine what Docker Compose has left of a project.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use quorate_client::Client;
+use quorate_compose::Project;
+use quorate_compose::handover::Engine;
+use serde_json::{Value, json};
+
+use crate::commands::logs::warn;
+
+/// An engine that hangs must not block a deployment to other machines.
+const CALL_LIMIT: Duration = Duration::from_secs(20);
+
+pub(super) fn machine_name() -> String {
+    rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned()
+}
+
+/// The output of a `docker` command. It is empty if this machine has no engine.
+async fn docker(words: &[&str]) -> String {
+    let output = tokio::process::Command::new("docker")
+        .args(words)
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .output();
+    match tokio::time::timeout(CALL_LIMIT, output).await {
+        Ok(Ok(done)) if !String::from_utf8_lossy(&done.stderr).contains("permission denied") => {
+            return String::from_utf8_lossy(&done.stdout).into_owned();
+        }
+        Ok(Err(_)) => {}
+        _ => {
+            warn(
+                "cannot ask this machine's Docker whether Docker Compose has data of this project",
+            );
+        }
+    }
+    String::new()
+}
+
+/// Describes those of the named objects that exist.
+async fn inspect(kind: &str, names: Vec<&str>) -> Vec<Value> {
+    if names.is_empty() {
+        return Vec::new();
+    }
+    serde_json::from_str(&docker(&[vec![kind, "inspect", "--"], names].concat()).await)
+        .unwrap_or_default()
+}
+
+async fn runs_all_tasks(client: &Client, cluster: &str) -> bool {
+    let input = json!({"cluster": cluster, "targetType": "container-instance", "attributeName": "quorate.hostname"});
+    let found = client
+        .paginate("ListAttributes", input, "attributes")
+        .await
+        .unwrap_or_default();
+    crate::dev::defaults::is_dev(client)
+        || !found.is_empty() && found.iter().all(|it| it["value"] == machine_name())
+}
+
+pub(super) async fn read(client: &Client, cluster: &str, project: &Project) -> Engine {
+    let filter = format!(
+        "--filter=label=com.docker.compose.project={}",
+        project.written_name
+    );
+    let ids = docker(&["ps", "--all", "--quiet", &filter]).await;
+    let volumes = inspect("volume", project.docker_volumes().collect()).await;
+    Engine {
+        containers: inspect("container", ids.split_whitespace().collect()).await,
+        runs_all_tasks: !volumes.is_empty() && runs_all_tasks(client, cluster).await,
+        volumes,
+    }
+}

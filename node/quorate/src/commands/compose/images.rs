@@ -1,0 +1,203 @@
+//! Builds a project's images, and reads the volumes and ports that they declare.
+
+use std::collections::BTreeMap;
+
+use quorate_client::Client;
+use quorate_compose::{Build, IMAGE_SOURCE, Options, Project, SOURCE_LABEL, Service};
+use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
+use quorate_responses::ecs;
+use quorate_responses::project::Change;
+
+use super::Result;
+use crate::commands::image::{self, build};
+use crate::response::Typed;
+
+/// The port of an image that this run neither builds, pulls nor deploys.
+const ASSUMED_PORT: u16 = 80;
+
+struct Image {
+    name: String,
+    /// The image's ports and volumes. `None` if this machine cannot read the image.
+    facts: Option<quorate_agent::ImageFacts>,
+}
+
+#[derive(Default)]
+pub(super) struct Images {
+    rebuilds: bool,
+    is_dry_run: bool,
+    /// The images, by their names in the Compose file.
+    known: BTreeMap<String, Image>,
+    pub(super) changes: Vec<Change>,
+    pub(super) risks: Vec<String>,
+}
+
+/// Whether the definition was written without regard to its images' volumes.
+fn is_unchecked(definition: &ecs::TaskDefinition) -> bool {
+    let containers = &definition.container_definitions;
+    !containers.is_empty()
+        && containers
+            .iter()
+            .all(|it| !it.docker_labels.contains_key(REQUIRE_MOUNTS_LABEL))
+}
+
+/// Keeps what an earlier `up` learned from the images, because this machine may lack an image that another machine could read.
+fn keep_facts(before: &ecs::TaskDefinition, options: &mut Options) {
+    let is_of_image = |name: &str| {
+        before
+            .volumes
+            .iter()
+            .filter(|it| it.name == name)
+            .filter_map(|it| it.docker_volume_configuration.labels.get(SOURCE_LABEL))
+            .any(|it| it == IMAGE_SOURCE)
+    };
+    for container in &before.container_definitions {
+        let points = container
+            .mount_points
+            .iter()
+            .filter(|it| is_of_image(&it.source_volume));
+        options
+            .image_volumes
+            .entry(container.name.clone())
+            .or_default()
+            .extend(points.map(|it| it.container_path.clone()));
+        let ports = container
+            .port_mappings
+            .iter()
+            .filter(|it| it.protocol != "udp")
+            .filter_map(|it| u16::try_from(it.container_port?).ok());
+        options
+            .image_ports
+            .get_or_insert_default()
+            .extend(ports.min().map(|it| (container.name.clone(), it)));
+    }
+}
+
+impl Images {
+    pub(super) fn new(rebuilds: bool, is_dry_run: bool) -> Self {
+        Self {
+            rebuilds,
+            is_dry_run,
+            ..Self::default()
+        }
+    }
+
+    /// Builds or inspects a service's images, and adds what they declare to `options`. `before` is the deployed definition.
+    pub(super) async fn prepare(
+        &mut self,
+        client: &Client,
+        project: &Project,
+        service: &Service,
+        before: &ecs::TaskDefinition,
+        options: &mut Options,
+    ) -> Result<()> {
+        keep_facts(before, options);
+        let is_selected = project
+            .selected(&options.services)
+            .iter()
+            .any(|it| it.name == service.name);
+        let only_looks = self.is_dry_run || !is_selected;
+        let is_unchecked = is_selected && service.is_single() && is_unchecked(before);
+        let wanted: ecs::TaskDefinition = service.definition.clone().typed()?;
+        for container in wanted.container_definitions {
+            let build = project.builds.get(&container.image);
+            if !self.known.contains_key(&container.image) {
+                let name = self
+                    .build(client, &container.image, build, is_selected)
+                    .await?;
+                // A new image is pulled for inspection, because the Compose file may rely on what it declares.
+                let is_new = is_unchecked
+                    || before
+                        .container_definitions
+                        .iter()
+                        .all(|it| it.image != name);
+                let matters = service.replicas == Some(1) || !service.domains.is_empty();
+                let facts = if is_new && matters && !only_looks {
+                    image::inspect_or_pull(client, &name).await?
+                } else {
+                    image::inspect(client, &name).await?
+                };
+                self.known
+                    .insert(container.image.clone(), Image { name, facts });
+            }
+            let Image { name, facts } = &self.known[&container.image];
+            let ports = options.image_ports.get_or_insert_default();
+            let Some(facts) = facts else {
+                // The instance would refuse the new task only after the old one has stopped.
+                if is_unchecked && build.is_none() {
+                    let why = "if the image declares a VOLUME that the Compose file lacks, the service will be down until it is rolled back";
+                    self.risks.push(format!(
+                        "services.{}: this machine cannot read {name}, and {why}",
+                        service.name
+                    ));
+                }
+                if only_looks {
+                    ports.entry(container.name).or_insert(ASSUMED_PORT);
+                }
+                continue;
+            };
+            let exposed = facts
+                .ports
+                .iter()
+                .filter_map(|it| it.trim_end_matches("/tcp").parse::<u16>().ok());
+            ports.extend(exposed.min().map(|it| (container.name.clone(), it)));
+            options
+                .image_volumes
+                .entry(container.name)
+                .or_default()
+                .extend(facts.volumes.clone());
+        }
+        Ok(())
+    }
+
+    /// Returns the image's name for the task definition.
+    async fn build(
+        &mut self,
+        client: &Client,
+        name: &str,
+        sources: Option<&Build>,
+        is_selected: bool,
+    ) -> Result<String> {
+        let Some(sources) = sources else {
+            return Ok(name.to_owned());
+        };
+        if !is_selected {
+            return Ok(build::existing(client, sources)
+                .await?
+                .unwrap_or_else(|| name.to_owned()));
+        }
+        if !self.rebuilds
+            && !sources.is_forced
+            && let Some(found) = build::existing(client, sources).await?
+        {
+            return Ok(found);
+        }
+        self.changes.push(Change::new("build", "image", name));
+        if self.is_dry_run {
+            return Ok(name.to_owned());
+        }
+        build::run(client, sources, name).await
+    }
+
+    /// Puts the images into a service's definition.
+    pub(super) fn fill(&self, service: &mut Service) {
+        let is_single = service.is_single();
+        for container in service.definition["containerDefinitions"]
+            .as_array_mut()
+            .into_iter()
+            .flatten()
+        {
+            if let Some(image) = container["image"]
+                .as_str()
+                .and_then(|it| self.known.get(it))
+            {
+                container["image"] = image.name.as_str().into();
+                if let Some(id) = image.facts.as_ref().and_then(|it| it.local_id.as_ref()) {
+                    container["dockerLabels"][image::LOCAL_ID_LABEL] = id.as_str().into();
+                }
+            }
+            if is_single {
+                container["dockerLabels"][REQUIRE_MOUNTS_LABEL] = "true".into();
+            }
+        }
+    }
+}

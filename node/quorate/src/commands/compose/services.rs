@@ -1,0 +1,235 @@
+//! `quorate ps`, `restart` and `run`: the commands for the deployed services of a project.
+
+use clap::Args;
+use quorate_client::{Client, client_token};
+use quorate_responses::ecs;
+use quorate_responses::project::{Project, ServiceState, Status};
+use serde_json::json;
+use tokio::time::{Duration, Instant};
+
+use super::lookup::{self, ProjectArgs};
+use super::{Result, invalid};
+use crate::commands::logs::warn;
+use crate::commands::service::stable;
+use crate::commands::{ClientArgs, pair, task};
+use crate::failure::{Exit, Failure};
+use crate::render::{row, short, show_text, table};
+use crate::response::Typed;
+
+#[derive(Args, Debug)]
+pub(crate) struct PsArgs {
+    /// List only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    #[command(flatten)]
+    project: ProjectArgs,
+    /// Accepted as in Docker Compose. Services without a running task are always listed
+    #[arg(long = "all", short = 'a')]
+    _all: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RestartArgs {
+    /// The services to restart [default: every service that has tasks]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    #[command(flatten)]
+    project: ProjectArgs,
+    /// Do not wait until the services are stable
+    #[arg(long, short)]
+    detach: bool,
+    /// Seconds to wait for each service
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    timeout: u64,
+}
+
+#[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
+pub(crate) struct RunArgs {
+    /// The deployed service whose image, variables, volumes and networks the task gets
+    service: String,
+    /// The command and its arguments [default: the service's command]
+    #[arg(trailing_var_arg = true)]
+    command: Vec<String>,
+    #[command(flatten)]
+    project: ProjectArgs,
+    /// Set an environment variable (repeatable)
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = pair)]
+    env: Vec<(String, String)>,
+    /// Print the task's id instead of waiting for its output
+    #[arg(long, short)]
+    detach: bool,
+    /// Seconds to wait for the task to start
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    timeout: u64,
+    /// Accepted as in Docker Compose. The container is always removed
+    #[arg(long = "rm")]
+    _remove: bool,
+    /// Accepted as in Docker Compose. Other services are never started
+    #[arg(long = "no-deps")]
+    _no_deps: bool,
+    /// Accepted as in Docker Compose. No terminal is attached
+    #[arg(long = "no-tty", short = 'T')]
+    _no_tty: bool,
+}
+
+/// The named services, or all services if there are no names.
+async fn chosen(client: &Client, project: &Project, names: &[String]) -> Result<Vec<ServiceState>> {
+    let mut named = Vec::new();
+    for name in names {
+        named.push(lookup::service(client, project, name).await?);
+    }
+    Ok(project
+        .services
+        .iter()
+        .filter(|it| names.is_empty() || named.contains(it))
+        .cloned()
+        .collect())
+}
+
+pub(super) async fn list(args: &PsArgs, client_args: &ClientArgs) -> Result<()> {
+    let client = client_args.access.client()?;
+    let mut project = args.project.deployed(&client).await?;
+    project.services = chosen(&client, &project, &args.services).await?;
+    let rows = project.services.iter().map(|service| {
+        let endpoints = project
+            .endpoints
+            .iter()
+            .filter(|it| it.service == service.name);
+        let tasks = if service.is_job {
+            "job".to_owned()
+        } else {
+            format!("{}/{}", service.running_count, service.desired_count)
+        };
+        let stage = format!("{:?}", service.stage).to_uppercase();
+        let addresses = Vec::from_iter(endpoints.map(|it| it.address.as_str())).join(",");
+        row![
+            service.name,
+            service.image.split('@').next().unwrap_or_default(),
+            tasks,
+            stage,
+            addresses,
+            service.detail
+        ]
+    });
+    let text = table(
+        &[
+            "SERVICE",
+            "IMAGE",
+            "RUNNING",
+            "STATUS",
+            "ADDRESSES",
+            "DETAIL",
+        ],
+        rows,
+    );
+    show_text(client_args.output, &project, &text)?;
+    let newest = project.versions.first().and_then(|it| match it.status {
+        Status::Failed => Some(format!("version {} has failed: {}", it.number, it.reason)),
+        Status::Applying => Some(format!("version {} is being applied", it.number)),
+        Status::Applied | Status::Superseded => None,
+    });
+    let waiting = project.waiting_for.map(|it| format!("waiting for {it}"));
+    [newest, waiting, project.port_problem]
+        .into_iter()
+        .flatten()
+        .chain(project.warnings)
+        .for_each(|it| warn(&it));
+    Ok(())
+}
+
+pub(super) async fn restart(args: &RestartArgs, client_args: &ClientArgs) -> Result<()> {
+    let client = client_args.access.client()?;
+    let project = args.project.deployed(&client).await?;
+    let all = chosen(&client, &project, &args.services).await?;
+    let (idle, active): (Vec<_>, Vec<_>) = all
+        .iter()
+        .partition(|it| it.is_job || it.desired_count == 0 || it.task_definition.is_none());
+    if active.is_empty() || !idle.is_empty() && !args.services.is_empty() {
+        let name = idle.first().map_or(&project.name, |it| &it.name);
+        return Err(invalid(format!("{name} has no tasks to restart"))
+            .next("use `quorate run SERVICE` or `quorate up --scale SERVICE=1`"));
+    }
+    let mut updated = Vec::new();
+    for service in &active {
+        let body = json!({"cluster": project.cluster, "service": service.family, "forceNewDeployment": true});
+        let answer: ecs::UpdateServiceResponse =
+            client.call("UpdateService", body).await?.typed()?;
+        updated.push(answer.service);
+    }
+    for service in updated.iter_mut().filter(|_| !args.detach) {
+        *service = stable::wait(&client, service, Duration::from_secs(args.timeout)).await?;
+    }
+    let state = if args.detach {
+        "is restarting"
+    } else {
+        "has restarted"
+    };
+    let lines = active.iter().map(|it| format!("{} {state}\n", it.family));
+    show_text(
+        client_args.output,
+        &json!({"services": updated}),
+        &lines.collect::<String>(),
+    )
+}
+
+pub(super) async fn run(args: &RunArgs, client_args: &ClientArgs) -> Result<()> {
+    let client = client_args.access.client()?;
+    let project = args.project.deployed(&client).await?;
+    let name = &args.service;
+    let deploy =
+        format!("`quorate up --scale {name}=0 {name}` deploys the service without running it");
+    let service = lookup::service(&client, &project, name)
+        .await
+        .map_err(|it| it.next(&deploy))?;
+    let definition = service.task_definition.as_ref().ok_or_else(|| {
+        Failure::new(Exit::NotFound, format!("{name} is not deployed")).next(deploy)
+    })?;
+    if rustix::io::ioctl_fionread(std::io::stdin()).is_ok_and(|bytes| bytes > 0) {
+        warn("the command does not get your standard input; `quorate exec` forwards it");
+    }
+    let container = lookup::container_name(name);
+    let variables = Vec::from_iter(
+        args.env
+            .iter()
+            .map(|(name, value)| json!({"name": name, "value": value})),
+    );
+    let mut overrides = json!({"name": container, "environment": variables});
+    if !args.command.is_empty() {
+        overrides["command"] = json!(args.command);
+    }
+    let mut body = json!({
+        "cluster": project.cluster, "taskDefinition": definition, "clientToken": client_token(), "startedBy": "quorate-run",
+        "enableExecuteCommand": true, "overrides": {"containerOverrides": [overrides]},
+    });
+    if !service.network_configuration.is_null() {
+        body["networkConfiguration"] = service.network_configuration.clone();
+    }
+    let limit = Duration::from_secs(args.timeout);
+    let ran: ecs::DescribeTasksResponse = client
+        .call_until("RunTask", body, Instant::now() + limit)
+        .await?
+        .typed()?;
+    let Some(started) = ran.tasks.first() else {
+        let failure = task::refused(&ran.failures)
+            .unwrap_or_else(|| Failure::new(Exit::Failed, "no task was started"));
+        return Err(failure.next(format!(
+            "`quorate exec {name} COMMAND` runs the command in the service's own task"
+        )));
+    };
+    if args.detach {
+        return show_text(
+            client_args.output,
+            &json!({"tasks": ran.tasks}),
+            &format!("{}\n", short(&started.task_arn)),
+        );
+    }
+    task::attach(
+        &client,
+        started,
+        Some(&container),
+        limit,
+        client_args.output,
+    )
+    .await
+}
