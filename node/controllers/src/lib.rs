@@ -22,6 +22,7 @@ pub mod deliveries;
 pub mod destinations;
 pub mod images;
 pub mod machines;
+pub mod projects;
 pub mod rolls;
 pub mod rules;
 pub mod schedules;

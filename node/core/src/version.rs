@@ -52,8 +52,10 @@ impl StateVersion {
     pub const RESTORES: Self = Self(16);
     /// Adds the claims that tell an agent from its clone, and health checkers that abstain.
     pub const CLAIMS: Self = Self(17);
+    /// Adds projects, the clusters that own rows and families, and the seeds of volume copies.
+    pub const PROJECTS: Self = Self(18);
     /// The newest version in a release build. Builds for upgrade tests support one version more.
-    pub const CURRENT: Self = Self::CLAIMS;
+    pub const CURRENT: Self = Self::PROJECTS;
     /// The newest version that this build supports.
     pub const NEWEST: Self = Self(Self::CURRENT.0 + cfg!(feature = "next-version") as u32);
 }

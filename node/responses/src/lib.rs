@@ -10,6 +10,7 @@
 
 pub mod admin;
 mod aws;
+pub mod project;
 
 use std::ops::Deref;
 

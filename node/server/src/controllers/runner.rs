@@ -15,6 +15,7 @@ use quorate_controllers::deliveries::Deliveries;
 use quorate_controllers::destinations::Destinations;
 use quorate_controllers::images::Images;
 use quorate_controllers::machines::Machines;
+use quorate_controllers::projects::Projects;
 use quorate_controllers::rolls::Rolls;
 use quorate_controllers::rules::Rules;
 use quorate_controllers::schedules::Schedules;
@@ -79,6 +80,7 @@ impl Runner {
             self.spawn(|| Defaults),
             self.spawn(|| Deliveries),
             self.spawn(Alerts::default),
+            self.spawn(Projects::default),
         ])
         .await;
     }

@@ -10,9 +10,12 @@ pub mod check;
 pub mod defaults;
 mod ecs_operations;
 mod express;
+mod ingress;
 pub mod launch;
+pub mod projects;
 mod registry;
 pub mod restoration;
+mod steps;
 
 pub use quorate_services_automation::{automation, events, scheduler};
 pub use quorate_services_base::context::{Caller, Context, Failure, Intent, Outcome, json_body};

@@ -21,7 +21,7 @@ pub(super) fn cause_name(command: &str) -> &str {
         "DeleteProvider" => "DeleteCapacityProvider",
         "PutClusterCapacity" => "PutClusterCapacityProviders",
         "StepService" | "PlaceTasks" => "scheduler",
-        "Composite" => "Express Mode",
+        "Composite" => "Express Mode or project",
         "Atomic" => "schedule or rule",
         "Observe" | "SetRuntimeHealth" | "SetMachineHealth" | "ReportVolumes" | "PinImage"
         | "DefendInstance" => "agent report",

@@ -13,6 +13,7 @@ mod members;
 pub(crate) mod needs;
 pub(crate) mod network;
 mod output;
+mod owners;
 mod past;
 #[cfg(feature = "next-version")]
 mod rehearsal;
@@ -28,6 +29,7 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::StateVersion;
 use quorate_services_base::context::Context;
+pub use quorate_services_base::identity::presets::scheduler_role;
 use quorate_services_base::operation::Handler::{
     self, Attention, ExpensiveRead, Local, Membership, Nodes, Read, Upgrade, Write,
 };
@@ -82,6 +84,7 @@ const OPERATIONS: &[Operation] = &[
     row("ExpireAccessKey", "*", handler!(write, key_times::expire)).since(StateVersion::RESILIENCE),
     row("RecordAccessKeyUse", "*", handler!(write, key_times::record_use)).since(StateVersion::RESILIENCE).serialized().audited(false),
     row("CreateLimitedUser", "*", handler!(write, presets::create_user)).since(StateVersion::SECURITY),
+    row("AssignOwner", "*", Write(owners::assign, owners::assigned)).since(StateVersion::PROJECTS),
     row("CreateJoinToken", "*", Write(|cx, input| typed::write(cx, input, tokens::create), tokens::created)).since(StateVersion::SECURITY),
     row("ListJoinTokens", "*", handler!(read, tokens::list)).point_in_time(),
     row("RevokeJoinToken", "*", handler!(write, tokens::revoke)).since(StateVersion::SECURITY),
@@ -109,6 +112,7 @@ const OPERATIONS: &[Operation] = &[
     row("ReadTaskLogs", "cluster/{cluster}", handler!(monitor_input, quorate_services_monitoring::logs::tasks::read)),
     row("DescribeUsage", "cluster/{cluster}", handler!(monitor_input, quorate_services_monitoring::cloudwatch::usage::describe)),
     row("ForwardPort", "task/{cluster}/{task}", Read(quorate_services_ecs::ecs::execute::forward_port)).audited(true),
+    row("ExecuteCommandAsUser", "task/{cluster}/{task}", Read(quorate_services_ecs::ecs::execute::execute_command_as_user)).also(&["cluster/{cluster}"]).audited(true),
     row("ListVolumes", "cluster/{cluster}", Read(volumes::list)).point_in_time(),
     row("ReleaseVolume", "cluster/{cluster}", Write(volumes::release, volumes::changed)).since(StateVersion::WORKLOADS),
     row("UseVolumeCopy", "cluster/{cluster}", Write(volumes::use_copy, volumes::changed)).since(StateVersion::RESILIENCE),
@@ -136,11 +140,17 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeOffSiteBackup", "*", handler!(read, backups::off_site::describe)).point_in_time(),
     row("TakeOver", "*", handler!(write, crate::restoration::take_over)).since(StateVersion::RESTORES),
     row("GiveUpContainerInstance", "container-instance/{cluster}/{containerInstance}", Write(give_up::give_up, give_up::given_up)).since(StateVersion::RESILIENCE),
+    row("PlanProject", "cluster/{cluster}", ExpensiveRead(|cx, input| typed::read(cx, input, crate::projects::plan))),
+    row("ApplyProject", "cluster/{cluster}", handler!(write, crate::projects::apply)).since(StateVersion::PROJECTS),
+    row("DescribeProjects", "cluster/{cluster}", handler!(read, crate::projects::describe)).point_in_time(),
     row("StartNetworkCheck", "*", handler!(write, network::start_check)).since(StateVersion::NETWORK),
     row("DescribeNetwork", "*", handler!(read, network::describe)).point_in_time(),
     row("ListEndpoints", "cluster/{cluster}", handler!(read, network::list_endpoints)).point_in_time(),
     row("ConfigureLoadBalancing", "*", handler!(write, quorate_services_network::elbv2::settings::configure)).since(StateVersion::BALANCING),
     row("DescribeLoadBalancing", "*", handler!(read, quorate_services_network::elbv2::settings::describe)).point_in_time(),
+    row("LaunchService", "service/{cluster}/{service}", Write(crate::express::launch::run, typed::respond)).since(StateVersion::PROJECTS).serialized(),
+    row("ExposeService", "service/{cluster}/{service}", Write(crate::ingress::operations::expose, typed::respond)).since(StateVersion::PROJECTS).serialized(),
+    row("DescribeServiceRoute", "service/{cluster}/{service}", handler!(read, crate::ingress::operations::describe)).point_in_time(),
     row("DescribeSchedules", "*", Read(schedules::describe)).point_in_time(),
     row("RunSchedule", "*", handler!(write, schedules::run)).since(StateVersion::AUTOMATION),
     row("StartInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::start)).since(StateVersion::FLEET),

@@ -53,6 +53,10 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         "StartInstanceRoll" if input.get("moveVolumes") == Some(&Value::Bool(true)) => {
             needs.push(on_cluster(cx, "quorate:MoveVolume", &cluster()));
         }
+        "ExecuteCommandAsUser" => {
+            let plain = crate::find("ecs", "ExecuteCommand").expect("ECS has this operation");
+            needs = plain.needs(cx, input);
+        }
         "RefreshVolumeBackups" => {
             needs = vec![on_cluster(cx, "quorate:DescribeVolumeBackups", &cluster())];
         }
@@ -61,6 +65,15 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
                 .map(|action| Need::new(action, "*")),
         ),
         "CheckBackupDestination" => needs = vec![Need::new("quorate:PutBackupDestination", "*")],
+        "PlanProject" | "ApplyProject" | "DescribeProjects" => {
+            needs = crate::projects::needs(cx, operation, member("name"), member("cluster"));
+        }
+        "DescribeSchedules" | "RunSchedule" => {
+            needs[0] = super::schedules::need(cx, &operation.action(), member("source"));
+        }
+        "LaunchService" | "ExposeService" | "DescribeServiceRoute" => {
+            needs = crate::ingress::operations::needs(cx, operation.name, needs.swap_remove(0));
+        }
         "ListRepositorySummaries" => needs[0].is_allowed_by_default = true,
         "ListImageSummaries" => {
             needs = vec![quorate_services_images::ecr::access::need(

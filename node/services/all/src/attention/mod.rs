@@ -24,6 +24,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub use self::nodes::NodeReport;
+use crate::projects;
+use crate::records::Record;
 
 /// Items in one response; `total` counts all.
 const ITEMS_MAX: usize = 1000;
@@ -59,11 +61,13 @@ pub enum Kind {
     Volume,
     /// A topic's subscription, or a recipient of alerts.
     Notification,
+    /// The newest version of a project.
+    Project,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Node,
         Self::Fleet,
         Self::Service,
@@ -77,8 +81,7 @@ impl Kind {
         Self::Record,
         Self::Image,
         Self::Volume,
-        Self::Notification,
-    ];
+        Self::Notification, Self::Project];
 
     /// Its name in responses and in the metric's label.
     #[must_use]
@@ -97,7 +100,7 @@ impl Kind {
             Self::Record => "record",
             Self::Image => "image",
             Self::Volume => "volume",
-            Self::Notification => "notification",
+            Self::Notification => "notification", Self::Project => "project",
         }
     }
 
@@ -113,7 +116,7 @@ impl Kind {
             Self::Certificate => ("acm", "ListCertificates"),
             Self::Image => ("ecr", "DescribeRepositories"),
             Self::Volume => ("quorate", "ListVolumes"),
-            Self::Notification => ("quorate", "DescribeAlerts"),
+            Self::Notification => ("quorate", "DescribeAlerts"), Self::Project => ("quorate", "DescribeProjects"),
             Self::Policy => ("iam", "ListPolicies"),
         }
     }
@@ -155,7 +158,13 @@ impl Item {
         match self.kind {
             Kind::Service => json!({"cluster": cluster, "services": [self.name]}),
             Kind::Instance => json!({"cluster": cluster, "containerInstances": [self.name]}),
-            Kind::Volume => json!({"cluster": cluster}),
+            Kind::Volume | Kind::Project => json!({"cluster": cluster}),
+            Kind::Schedule => json!({"source": self.name}),
+            Kind::Image => {
+                let parsed = quorate_services_images::ecr::names::ImageName::parse(&self.name);
+                let name = parsed.map_or(self.name.as_str(), |it| it.repository);
+                json!({"repositoryNames": [name.split([':', '@']).next()]})
+            }
             _ => json!({}),
         }
     }
@@ -185,6 +194,10 @@ pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> 
     items.extend(volumes::items(cx));
     items.extend(backups::items(cx));
     items.extend(notifications::items(cx));
+    items.extend(Record::<projects::Project>::list(cx.state, "").filter_map(|it| {
+        let item = Item::new(Kind::Project, it.id(), projects::problem(cx, &it.data)?);
+        Some(item.in_cluster(&it.data.cluster))
+    }));
     items.sort_by_cached_key(|it| {
         (
             std::cmp::Reverse(it.condition.severity),

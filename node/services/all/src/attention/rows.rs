@@ -114,6 +114,7 @@ const TYPES: &[RowType] = &[
     of::<fleet::scaling::Scaling>(),
     of::<quorate_services_base::identity::rows::ManagedPolicy>(),
     of::<quotas::Changed>(),
+    of::<crate::ingress::HostName>(),
     of::<quorate_services_ecs::ecs::express::Express>(),
     of::<quorate_resources::route53::HostedZone>(),
     of::<quorate_resources::route53::RecordSet>(),
@@ -142,6 +143,7 @@ const TYPES: &[RowType] = &[
     of_kind::<key_times::Time>(key_times::LAST_USE),
     with_parts::<quorate_services_monitoring::autoscaling::targets::Target, autoscaling::Activity>(
     ),
+    with_parts::<crate::projects::Project, quorate_responses::project::Specification>(),
     with_parts::<logs::rows::Group, logs::rows::Stream>(),
     with_parts::<secrets::rows::Secret, secrets::rows::StoredValue>(),
     with_parts::<ssm::rows::StoredParameter, ssm::rows::StoredVersion>(),

@@ -46,7 +46,9 @@ impl Usage {
         usage
     }
 
-    pub(super) fn protects(&self, image: &Record<Image>) -> bool {
+    /// Whether anything may use the image.
+    #[must_use]
+    pub fn protects(&self, image: &Record<Image>) -> bool {
         self.is_incomplete || self.users.contains_key(&image.key)
     }
 

@@ -1,0 +1,130 @@
+//! The submissions that are refused, or that need `acceptRisks`.
+
+use super::*;
+
+impl Site {
+    fn assert_stops(&mut self, submission: &Value, why: &str) {
+        let before = self.api.state.table().revision();
+        let error = self
+            .api
+            .own("ApplyProject", submission.clone())
+            .unwrap_err();
+        assert!(error.message().contains(why), "{error}");
+        assert_eq!(self.api.state.table().revision(), before);
+    }
+}
+
+#[test]
+fn edits_that_hide_data_stop_before_and_after_down() {
+    let mut site = Site::new();
+    site.apply(&up(
+        "/shop",
+        &[plain("web"), database("db", "shop_data", "/data")],
+    ));
+    let inner = json!({"mountPoints": [{"sourceVolume": "shop_data", "containerPath": "/data"}, {"sourceVolume": "shop_wal", "containerPath": "/data/wal"}]});
+    for _ in 0..2 {
+        for edited in [
+            database("db", "shop_other", "/data"),
+            database("db", "shop_data", "/moved"),
+            plain("db"),
+            database("store", "shop_store", "/data"),
+            service("db", &inner),
+        ] {
+            site.assert_stops(
+                &up("/shop", &[plain("web"), edited]),
+                "stays in the volume shop_data",
+            );
+        }
+        assert_eq!(
+            site.plan(&up(
+                "/shop",
+                &[plain("web"), database("store", "shop_data", "/data")]
+            ))
+            .risks,
+            [""; 0]
+        );
+        site.apply(&down());
+    }
+    site.api
+        .own_ok("ReleaseVolume", json!({"name": "shop_data"}));
+    site.assert_stops(
+        &up("/shop", &[database("db", "shop_data", "/data")]),
+        "quorate volume restore shop_data",
+    );
+}
+
+#[test]
+fn a_value_in_use_is_not_blanked() {
+    let mut site = Site::new();
+    let file = |checkout: &str, value: &str, variable: &str| {
+        let mut file = up(
+            checkout,
+            &[service(
+                "web",
+                &json!({"environment": [{"name": "URL", "value": value}]}),
+            )],
+        );
+        file["specification"]["variables"] = json!({"PASSWORD": variable});
+        file
+    };
+    site.apply(&file("/shop", "db://me:secret@db", "set"));
+    site.assert_stops(&file("/shop", "", "set"), "would be blanked");
+    site.assert_stops(&file("/shop", "db://me:@db", "blank"), "$PASSWORD");
+    site.assert_stops(
+        &file("/clone", "db://me:example@db", "defaulted"),
+        "$PASSWORD",
+    );
+    site.apply(&file("/shop", "db://me:example@db", "defaulted"));
+}
+
+#[test]
+fn only_the_checkout_that_deployed_a_service_removes_it_unasked() {
+    let mut site = Site::new();
+    let small = up("/mine", &[plain("web")]);
+    site.apply(&small);
+    site.apply(&up("/yours", &["web", "cache"].map(plain)));
+    site.assert_stops(
+        &small,
+        "would remove shop-cache, which came from compose.yaml in laptop:/yours",
+    );
+    assert_eq!(site.plan(&up("/yours", &[plain("web")])).risks, [""; 0]);
+    site.apply(&with(small, "removeOrphans", json!(true)));
+    site.assert_stops(
+        &up("/forum", &[service("web", &json!({"image": "forum"}))]),
+        "forum would replace web",
+    );
+}
+
+#[test]
+fn bad_submissions_are_refused_by_name() {
+    let mut site = Site::new();
+    let file = up("/shop", &[plain("web")]);
+    let one = |member: &str, value: Value| up("/shop", &[with(plain("web"), member, value)]);
+    for (request, why) in [
+        (with(file.clone(), "name", json!("Shop!")), "project's name"),
+        (
+            with(file.clone(), "only", json!(["db"])),
+            "no enabled service db",
+        ),
+        (with(file.clone(), "toVersion", json!(1)), "toVersion"),
+        (with(file, "colour", json!(1)), "colour"),
+        (up("/shop", &[]), "no services"),
+        (up("/shop", &["web", "web"].map(plain)), "has the name web"),
+        (
+            one("family", json!("billing")),
+            "must start with the project's name",
+        ),
+        (one("definition", json!(7)), "services.web"),
+        (
+            one("dependsOn", json!([{"name": "web"}])),
+            "after its dependencies",
+        ),
+        (one("networks", json!({"other": []})), "not declared"),
+        (
+            json!({"name": "shop", "action": "rollback"}),
+            "no earlier version",
+        ),
+    ] {
+        site.assert_stops(&request, why);
+    }
+}

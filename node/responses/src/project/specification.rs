@@ -1,0 +1,185 @@
+//! The specification of a project: what the CLI makes of a Compose file, and submits to the cluster.
+//!
+//! The cluster stores these types with each version of a project, so never rename a serde name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The label of a sticky volume that has no name in the Compose file. Its value is the local path that the volume replaces,
+/// [`IMAGE_SOURCE`] or `anonymous`.
+pub const SOURCE_LABEL: &str = "quorate.compose.source";
+/// The [`SOURCE_LABEL`] of a volume that the image declares.
+pub const IMAGE_SOURCE: &str = "image";
+/// The tag that names the project of a VPC, service, task definition or secret.
+pub const PROJECT_TAG: &str = "quorate:compose-project";
+pub const SERVICES_MAX: usize = 100;
+
+requests! {
+    /// The desired state of a project.
+    pub struct Specification {
+        pub origin: Origin,
+        /// The enabled services, each after the services that it depends on.
+        pub services: Vec<Service>,
+        /// The families of the services whose profiles are not enabled.
+        pub disabled: Vec<String>,
+        /// The networks, by their full names.
+        pub networks: BTreeMap<String, Network>,
+        /// The local paths that volumes stand for, by volume name. Paths that are empty or missing are included.
+        pub directories: BTreeMap<String, Directory>,
+        /// The variables that the Compose files refer to. Their values are not included.
+        pub variables: BTreeMap<String, Variable>,
+    }
+
+    /// The checkout from which a specification was submitted.
+    pub struct Origin {
+        /// The host name of the machine.
+        pub machine: String,
+        /// The absolute path of the project's directory.
+        pub directory: String,
+        /// Identifies the directory on its machine even after it is renamed. Empty if that is not possible.
+        pub directory_id: String,
+        /// The Git remote as `HOST/PATH`, followed by the directory's path inside the repository. Empty without a remote.
+        pub repository: String,
+        /// The Compose files and env files that were read, relative to `directory`.
+        pub files: BTreeSet<String>,
+    }
+
+    pub struct Service {
+        /// The service's name in the Compose file.
+        pub name: String,
+        /// `PROJECT-NAME`: the name of the ECS service, and the family of its task definition.
+        pub family: String,
+        /// The input of RegisterTaskDefinition, without tags and without the seed labels of volumes.
+        pub definition: Value,
+        /// `None` for one task on every instance.
+        pub replicas: Option<u32>,
+        /// Whether the file or `--scale` gives the number of replicas. If not, an existing service keeps its number.
+        pub sets_replicas: bool,
+        pub ports: Vec<Port>,
+        pub domains: Vec<Domain>,
+        /// The service's DNS names, by the full name of each of its networks.
+        pub networks: BTreeMap<String, BTreeSet<String>>,
+        /// Whether the service's name resolves to one stable address, rather than to the addresses of its tasks.
+        pub has_stable_address: bool,
+        /// Whether the service's single task writes to a host path, or shares a host path with a service that writes to it.
+        pub has_host_data: bool,
+        /// Whether a deployment stops the old task before it starts the new task.
+        pub stops_first: bool,
+        /// Whether the service has `restart: "no"`.
+        pub runs_once: bool,
+        pub depends_on: Vec<Dependency>,
+        /// The strongest condition that another service waits for.
+        pub awaited: Option<Condition>,
+    }
+
+    pub struct Dependency {
+        pub name: String,
+        pub condition: Condition,
+        pub is_required: bool,
+        /// Whether deploying the dependency also restarts the dependent service.
+        pub restarts: bool,
+    }
+
+    /// A port on the project's own network load balancer.
+    pub struct Port {
+        /// The address to listen on. `None` means all addresses of the machine.
+        pub address: Option<Ipv4Addr>,
+        pub published: u16,
+        pub target: u16,
+        /// `tcp`, `udp` or `tcp_udp`.
+        pub protocol: String,
+    }
+
+    /// A host name on the load balancer that all projects share.
+    pub struct Domain {
+        /// `http://HOST[:PORT]` or `https://HOST[:PORT]`, in lower case and without the scheme's usual port.
+        pub url: String,
+        /// The port on which the service serves HTTP. The definition's first container must map it.
+        pub container_port: u16,
+        pub health_path: Option<String>,
+    }
+
+    #[derive(Copy)]
+    pub struct Network {
+        /// Whether other projects can use the network, so that it outlives this project.
+        pub is_shared: bool,
+        /// Whether the network is declared `external`. Another project then decides whether it is internal.
+        pub is_external: bool,
+        /// Whether the network's tasks can reach only each other.
+        pub is_internal: bool,
+    }
+
+    /// A local directory or file that fills a volume.
+    pub struct Directory {
+        /// The path, relative to the project's directory if it is inside that directory.
+        pub path: String,
+        /// Whether the path is missing, or is a directory without entries.
+        pub is_empty: bool,
+        /// A hash of the names and contents, which is equal in two checkouts. Empty if the path cannot be read.
+        pub fingerprint: String,
+        /// Whether there is anything to upload. An empty directory is uploaded if its owner or mode matters.
+        pub has_seed: bool,
+        /// The uploaded content, as `REGISTRY/REPOSITORY@DIGEST`. `None` if it is not uploaded.
+        pub image: Option<String>,
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Condition {
+    #[default]
+    Started,
+    Healthy,
+    /// The dependency must complete successfully, so it runs once as a standalone task.
+    Completed,
+}
+
+/// Whether a variable had a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Variable {
+    Set,
+    /// The variable is unset or empty, and the file gives a default.
+    Defaulted,
+    /// The variable is unset or empty, and the file uses it without a default.
+    Blank,
+}
+
+impl Service {
+    /// Whether the service runs once, because another service waits for it to complete.
+    pub fn is_job(&self) -> bool {
+        self.awaited == Some(Condition::Completed)
+    }
+
+    pub fn has_own_address(&self) -> bool {
+        self.definition["networkMode"] == "awsvpc"
+    }
+
+    /// Whether the service has at most one task, so that its volumes can be sticky.
+    pub fn is_single(&self) -> bool {
+        self.replicas.is_some_and(|count| count <= 1)
+    }
+}
+
+impl Port {
+    pub fn protocols(&self) -> impl Iterator<Item = &str> {
+        self.protocol.split('_')
+    }
+}
+
+impl Origin {
+    /// Whether both origins are the same directory of the same machine.
+    pub fn is_same_checkout(&self, other: &Self) -> bool {
+        let is_renamed = !self.directory_id.is_empty() && self.directory_id == other.directory_id;
+        self.machine == other.machine && (self.directory == other.directory || is_renamed)
+    }
+}
+
+impl std::fmt::Display for Origin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.machine, self.directory)
+    }
+}

@@ -1,0 +1,299 @@
+//! DescribeProjects: the versions, services, volumes and addresses of the projects that the caller may see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_aws::exception::Exception;
+use quorate_core::State;
+use quorate_core::ids::ClusterName;
+use quorate_resources::elbv2::SHARED_BALANCER;
+use quorate_responses::project::{
+    self as shown, Endpoint, ProjectList, Query, Service, ServiceState, Specification, Stage,
+    Status,
+};
+use quorate_services_base::access::{check, on_cluster};
+use quorate_services_base::condition::{Condition, span};
+use quorate_services_base::context::Context;
+use quorate_services_base::json::text;
+use quorate_services_base::records::Record;
+use quorate_services_ecs::ecs::clusters;
+
+use super::directories::unwritten_seed;
+use super::progress::{self, Progress};
+use super::row::{Attachments, Project};
+use super::{domains, mounts, network, ports};
+use crate::ingress;
+
+/// A version that takes longer than this is reported by `quorate status`.
+const SLOW_MS: u64 = 1_800_000;
+
+pub(super) fn may_see(cx: &Context<'_>, cluster: &ClusterName) -> bool {
+    let cx = cx.present.map_or(Context { ..*cx }, |state| Context {
+        state,
+        now: cx.wall,
+        ..*cx
+    });
+    check(&cx, on_cluster(&cx, "quorate:DescribeProjects", cluster)).is_ok()
+}
+
+pub(crate) fn describe(cx: &Context<'_>, query: Query) -> Result<ProjectList, Exception> {
+    let cluster = query
+        .cluster
+        .as_deref()
+        .map(|it| clusters::named(cx, Some(it)))
+        .transpose()?;
+    let is_named = |it: &Project| query.name.as_ref().is_none_or(|name| *name == it.name);
+    let mut all = BTreeMap::from_iter(
+        network::projects_of_vpcs(cx.state)
+            .filter(is_named)
+            .map(|it| (it.name.clone(), Record::new("", it))),
+    );
+    let stored = Record::<Project>::list(cx.state, query.name.as_deref().unwrap_or_default());
+    all.extend(
+        stored
+            .filter(|it| is_named(&it.data))
+            .map(|it| (it.data.name.clone(), it)),
+    );
+    let is_listed = |it: &Project| query.name.is_some() || !(it.is_down() && it.volumes.is_empty());
+    let visible = all.into_values().filter(|it| {
+        is_listed(&it.data)
+            && cluster.as_ref().is_none_or(|name| *name == it.data.cluster)
+            && may_see(cx, &it.data.cluster)
+    });
+    Ok(ProjectList {
+        projects: visible.map(|it| show(cx, it)).collect(),
+    })
+}
+
+fn show(cx: &Context<'_>, record: Record<Project>) -> shown::Project {
+    let newest = record
+        .data
+        .versions
+        .first()
+        .and_then(|it| record.part(cx.state, &it.number.to_string()));
+    let specification: Specification = newest.unwrap_or_default();
+    let mut project = record.data;
+    if project.versions.is_empty() {
+        project.adopt_volumes(cx.state);
+    } else {
+        project.record_volumes(cx.state);
+    }
+    let unlisted = project
+        .services(cx.state)
+        .map(|it| it.key.name.as_str())
+        .filter(|name| specification.services.iter().all(|it| it.family != *name));
+    let unlisted = Vec::from_iter(unlisted.map(|family| Service {
+        name: short_name(&project, family),
+        family: family.to_owned(),
+        ..Service::default()
+    }));
+    let published = Vec::from_iter(
+        specification
+            .services
+            .iter()
+            .flat_map(|it| &it.ports)
+            .map(|it| it.published),
+    );
+    let of_domains = Vec::from_iter(domains::ports(&specification.services));
+    let balancers = [
+        (ports::balancer_name(&project), published),
+        (SHARED_BALANCER.to_owned(), of_domains),
+    ];
+    let port_problem = balancers
+        .iter()
+        .filter(|it| !it.1.is_empty())
+        .find_map(|(name, ports)| ingress::listen_problem(cx, name, ports));
+    let listed = specification
+        .services
+        .iter()
+        .map(|it| service(cx, &project, it, true));
+    shown::Project {
+        services: listed
+            .chain(unlisted.iter().map(|it| service(cx, &project, it, false)))
+            .collect(),
+        volumes: volumes(cx.state, &project),
+        endpoints: endpoints(cx.state, &project, &specification),
+        warnings: warnings(cx.state, &project),
+        is_port_unreachable: port_problem.as_ref().is_some_and(|it| it.1),
+        port_problem: port_problem.map(|it| it.0),
+        cluster: project.cluster.to_string(),
+        name: project.name,
+        written_name: project.written_name,
+        versions: project.versions,
+        waiting_for: project.work.waiting_for,
+    }
+}
+
+fn short_name(project: &Project, family: &str) -> String {
+    family
+        .strip_prefix(&format!("{}-", project.name))
+        .unwrap_or(family)
+        .to_owned()
+}
+
+/// `is_listed` says whether the newest specification has the service.
+fn service(
+    cx: &Context<'_>,
+    project: &Project,
+    service: &Service,
+    is_listed: bool,
+) -> ServiceState {
+    let found = project
+        .service(cx.state, &service.family)
+        .filter(|it| project.has(it));
+    let is_selected = is_listed
+        && project
+            .versions
+            .first()
+            .is_some_and(|it| it.only.is_empty() || it.only.contains(&service.name));
+    let of_version = is_selected.then(|| progress::of(cx, project, service));
+    let progress = match (
+        of_version,
+        found.map(|it| progress::of_service(cx, project, it)),
+    ) {
+        (Some(it), now)
+            if project.is_applying()
+                || service.is_job()
+                || it.stage == Stage::Failed
+                    && now.as_ref().is_none_or(|it| it.stage != Stage::Stable) =>
+        {
+            it
+        }
+        (_, Some(now)) => now,
+        _ if project.completed_jobs.contains_key(&service.family) => {
+            Progress::new(Stage::Stable, "")
+        }
+        _ => Progress::new(Stage::Pending, "it is not deployed"),
+    };
+    let primary = found.and_then(|it| it.primary());
+    let of_task = progress
+        .task
+        .and_then(|id| cx.state.task(&id))
+        .map(|it| &it.definition);
+    let id = primary
+        .map(|it| &it.definition)
+        .or(of_task)
+        .or(project.completed_jobs.get(&service.family));
+    let image = id
+        .and_then(|id| cx.state.definition(id)?.spec.containers.first())
+        .map(|it| it.image.as_str());
+    let network = primary.and_then(|it| {
+        cx.state
+            .revision(it.id)?
+            .document
+            .object()
+            .remove("networkConfiguration")
+    });
+    let attachments = project
+        .attachments
+        .get(&service.family)
+        .filter(|_| service.has_own_address());
+    ServiceState {
+        name: service.name.clone(),
+        family: service.family.clone(),
+        is_job: service.is_job(),
+        task_definition: id.map(|it| cx.arn_scope.definition(it)),
+        network_configuration: network
+            .or_else(|| attachments.map(Attachments::network_configuration))
+            .unwrap_or_default(),
+        image: image
+            .unwrap_or(text(
+                &service.definition["containerDefinitions"][0]["image"],
+            ))
+            .to_owned(),
+        desired_count: found.map_or(0, |it| it.spec.desired_count),
+        running_count: found.map_or(0, |it| cx.state.task_counts_of(&it.key).0 as u64),
+        stage: progress.stage,
+        detail: progress.detail,
+        task: progress.task.map(|it| it.to_string()),
+    }
+}
+
+fn volumes(state: &State, project: &Project) -> Vec<shown::Volume> {
+    let mut all = Vec::new();
+    for (name, volume) in &project.volumes {
+        let holder = state.volume_holder(&project.cluster, name);
+        let own = project.mounts.iter().filter(|it| it.source == *name);
+        let mounts = Vec::from_iter(own.map(|it| shown::Mount {
+            container: it.container.clone(),
+            path: it.path.clone(),
+        }));
+        let is_own = name.starts_with(&format!("{}_", project.name))
+            || mounts::other_user(state, project, name).is_none();
+        all.push(shown::Volume {
+            name: name.clone(),
+            source: volume.source.clone(),
+            machine: holder.map(|it| it.hostname.to_string()),
+            size_bytes: holder.and_then(|it| it.current_record(name)?.bytes),
+            is_disposable: !volume.is_external && !volume.is_directory() && is_own,
+            mounts,
+        });
+    }
+    all
+}
+
+pub(super) fn endpoints(
+    state: &State,
+    project: &Project,
+    specification: &Specification,
+) -> Vec<Endpoint> {
+    let of_file = project
+        .domains
+        .iter()
+        .map(|(url, route)| (route.family.clone(), url.clone()));
+    let exposed = project.services(state).flat_map(|it| {
+        domains::routes_to(state, it)
+            .into_iter()
+            .map(|(url, _)| (it.key.name.to_string(), url))
+    });
+    let mut all = ports::endpoints(state, project, specification);
+    for (family, address) in BTreeSet::from_iter(of_file.chain(exposed)) {
+        let listed = specification.services.iter().find(|it| it.family == family);
+        all.push(Endpoint {
+            service: listed.map_or_else(|| short_name(project, &family), |it| it.name.clone()),
+            address,
+        });
+    }
+    all
+}
+
+fn warnings(state: &State, project: &Project) -> Vec<String> {
+    let of_certificates = project.domains.keys().filter_map(|url| {
+        Some(format!(
+            "{url}: {}",
+            ingress::certificate_problem(state, url)?
+        ))
+    });
+    let written = project
+        .work
+        .refilled
+        .iter()
+        .filter(|name| unwritten_seed(state, &project.cluster, name).is_none());
+    let of_volumes = written.map(|name| format!("A service has written to the volume {name}. If it did so before the last `up`, the volume does not have your edits."));
+    of_certificates.chain(of_volumes).collect()
+}
+
+/// What `quorate status` reports about a project. The person who submitted its newest version may not have waited for the result.
+pub(crate) fn problem(cx: &Context<'_>, project: &Project) -> Option<Condition> {
+    let version = project.versions.first()?;
+    let age_ms = ((cx.now.as_epoch_seconds() - version.submitted_at) * 1000.0) as u64;
+    let shown::Version { number, reason, .. } = version;
+    match version.status {
+        Status::Failed => Some(Condition::warning(
+            "FAILED",
+            format!(
+                "Version {number} was not applied: {}. Run `quorate up` again, or `quorate rollback -p {}`.",
+                reason.trim_end_matches('.'),
+                project.written_name
+            ),
+        )),
+        Status::Applying if age_ms > SLOW_MS => Some(Condition::warning(
+            "APPLYING",
+            format!(
+                "Version {number} is not applied after {}. See `quorate ps -p {}`.",
+                span(age_ms),
+                project.written_name
+            ),
+        )),
+        _ => None,
+    }
+}

@@ -1,0 +1,113 @@
+//! Decides which local directories have to be uploaded. The uploaded content of a directory is called a *seed*.
+//!
+//! A read-only directory is copied into every task, so it always needs its seed. A writable directory is a sticky volume, which
+//! needs a seed until a service writes to it.
+
+use std::collections::BTreeSet;
+
+use quorate_core::State;
+use quorate_core::ids::ClusterName;
+use quorate_responses::project::Specification;
+
+use super::invalid;
+use super::mounts::{has_data, volumes_of};
+use super::pass::{Flow, Pass};
+use super::row::{History, Project};
+
+/// How long an agent may take to report the new content of a volume.
+const REPORT_MS: u64 = 60_000;
+
+pub(super) fn digest(image: &str) -> &str {
+    image.rsplit('@').next().unwrap_or_default()
+}
+
+/// The digest of the seed that a sticky volume has, unless a service has written to the volume. Empty if the volume has no seed.
+pub(super) fn unwritten_seed<'a>(
+    state: &'a State,
+    cluster: &ClusterName,
+    name: &str,
+) -> Option<&'a str> {
+    state
+        .volume_holder(cluster, name)?
+        .current_record(name)?
+        .seed
+        .as_deref()
+}
+
+#[derive(Default)]
+pub(super) struct Seeds {
+    /// The volumes that need a seed which the specification does not name.
+    pub(super) missing: BTreeSet<String>,
+    /// The volumes whose content is to be replaced.
+    pub(super) refilled: BTreeSet<String>,
+}
+
+/// Sets the image of each directory to the seed that its volume is to have, or to `None` if the volume keeps its content.
+pub(super) fn resolve(
+    state: &State,
+    project: &Project,
+    history: &History,
+    specification: &mut Specification,
+) -> Seeds {
+    let sticky = volumes_of(&specification.services);
+    let mut seeds = Seeds::default();
+    for (name, directory) in &mut specification.directories {
+        if let Some(volume) = sticky
+            .get(name)
+            .filter(|_| has_data(state, &project.cluster, name))
+        {
+            let Some(seed) =
+                unwritten_seed(state, &project.cluster, name).filter(|_| volume.is_directory())
+            else {
+                directory.image = None;
+                continue;
+            };
+            let earlier = history.values().filter_map(|it| it.directories.get(name));
+            let sent = earlier
+                .rev()
+                .find(|it| it.image.as_deref().map(digest) == Some(seed));
+            // A fresh checkout lacks the directories that Git ignores, and must not empty their volumes.
+            let is_absent = directory.is_empty || directory.fingerprint.is_empty();
+            match sent.filter(|it| is_absent || it.fingerprint == directory.fingerprint) {
+                Some(sent) => directory.clone_from(sent),
+                None if is_absent => {
+                    directory.image = None;
+                    continue;
+                }
+                None if directory.image.as_deref().map(digest) == Some(seed) => {}
+                None => _ = seeds.refilled.insert(name.clone()),
+            }
+        }
+        if directory.has_seed && directory.image.is_none() {
+            seeds.missing.insert(name.clone());
+        }
+    }
+    seeds
+}
+
+impl Pass<'_> {
+    /// Waits until the edited directories have arrived. An agent keeps the old content while another container is using its files.
+    pub(super) fn confirm_refills(&mut self) -> Flow {
+        let cx = self.steps.cx;
+        let cluster = &self.project.cluster;
+        let stale = self.project.work.refilled.iter().find_map(|name| {
+            let directory = self.specification.directories.get(name)?;
+            cx.state
+                .tasks_mounting(cx.state.volume_holder(cluster, name)?, name)
+                .next()?;
+            (unwritten_seed(cx.state, cluster, name)? != digest(directory.image.as_ref()?))
+                .then_some(&directory.path)
+        });
+        let Some(path) = stale else {
+            return Ok(());
+        };
+        if cx
+            .now
+            .since_ms(*self.project.work.refill_awaited_at.get_or_insert(cx.now))
+            > REPORT_MS
+        {
+            return Err(invalid(format!("The services still have the old content of {path}, because a running container was using its files. Run `quorate down`, and then `quorate up`.")).into());
+        }
+        self.wait_for(format!("the new content of {path}"))
+    }
+}

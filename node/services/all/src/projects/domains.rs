@@ -1,0 +1,147 @@
+//! The host names of a project's services, on the load balancer that all projects share.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::State;
+use quorate_core::ids::ServiceKey;
+use quorate_core::state;
+use quorate_responses::project::Service;
+use serde_json::json;
+
+use super::invalid;
+use super::pass::{Flow, Pass};
+use super::row::Route;
+use crate::ingress::{self, Backend};
+
+/// The ports of the shared load balancer that the services' domains use.
+pub(super) fn ports<'a>(services: impl IntoIterator<Item = &'a Service>) -> BTreeSet<u16> {
+    let domains = services.into_iter().flat_map(|it| &it.domains);
+    domains
+        .filter_map(|it| Some(ingress::Address::parse(&it.url)?.port))
+        .collect()
+}
+
+/// The URLs that lead to a service, each with the ARN of its target group. Those of `quorate service expose` are included.
+pub(super) fn routes_to(state: &State, service: &state::Service) -> Vec<(String, String)> {
+    let revision = service.primary().and_then(|it| state.revision(it.id));
+    let targets = revision.iter().flat_map(|it| &it.spec.balancing.targets);
+    targets
+        .flat_map(|it| {
+            ingress::urls_of(state, &it.group)
+                .into_iter()
+                .map(|url| (url, it.group.clone()))
+        })
+        .collect()
+}
+
+impl Pass<'_> {
+    pub(super) fn remove_domain(&mut self, url: &str, group: &str) {
+        if ingress::urls_of(&self.steps.state, group)
+            .iter()
+            .any(|it| it == url)
+        {
+            self.list("remove", "domain", url);
+            ingress::remove_route(&mut self.steps, group, url);
+        }
+        self.project.domains.remove(url);
+        self.project.retired_groups.insert(group.to_owned());
+    }
+
+    /// The existing domains of the services that this version concerns.
+    pub(super) fn affected_domains(&self) -> BTreeMap<String, Route> {
+        let selected = self.selected();
+        let mut all = self.project.domains.clone();
+        all.retain(|_, route| {
+            self.only().is_empty() || selected.iter().any(|it| it.family == route.family)
+        });
+        all
+    }
+
+    /// Removes the domains that have left the file, or that now lead to another service or port.
+    pub(super) fn remove_old_domains(&mut self) {
+        for (url, route) in self.affected_domains() {
+            let services = self
+                .specification
+                .services
+                .iter()
+                .filter(|it| it.family == route.family);
+            if !services
+                .flat_map(|it| &it.domains)
+                .any(|it| it.url == url && it.container_port == route.container_port)
+            {
+                self.remove_domain(&url, &route.group);
+            }
+        }
+    }
+
+    pub(super) fn ensure_domains(&mut self) -> Flow {
+        for service in self
+            .selected()
+            .into_iter()
+            .filter(|it| !it.domains.is_empty())
+        {
+            let name = service
+                .family
+                .parse()
+                .map_err(|_| invalid("The name of a service is not valid."))?;
+            let key = ServiceKey {
+                cluster: self.project.cluster.clone(),
+                name,
+            };
+            for domain in &service.domains {
+                self.commit_if_full()?;
+                let attachments = self
+                    .project
+                    .attachments
+                    .entry(service.family.clone())
+                    .or_default();
+                let backend = Backend {
+                    service: &key,
+                    is_awsvpc: service.has_own_address(),
+                    container_port: domain.container_port,
+                    health_path: domain.health_path.as_deref(),
+                    security_groups: &attachments.security_groups,
+                };
+                let before = self.steps.state.clone();
+                let group = ingress::expose(&mut self.steps, &backend, &domain.url)?;
+                if attachments.targets.iter().all(|it| it.0 != group) {
+                    attachments
+                        .targets
+                        .push((group.clone(), domain.container_port));
+                }
+                if before.table().revision() != self.steps.state.table().revision() {
+                    let existed = ingress::urls_of(&before, &group).contains(&domain.url);
+                    let label = format!(
+                        "{} to {}:{}",
+                        domain.url, service.name, domain.container_port
+                    );
+                    self.list(if existed { "update" } else { "create" }, "domain", &label);
+                }
+                let route = Route {
+                    family: service.family.clone(),
+                    container_port: domain.container_port,
+                    group,
+                };
+                self.project.domains.insert(domain.url.clone(), route);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the target group has lost its last domain.
+    pub(super) fn is_retired(&self, group: &str) -> bool {
+        let table = self.steps.state.table();
+        let is_used = quorate_core::balancing::rows::key(group)
+            .is_some_and(|key| table.referrer(&key).is_some());
+        self.project.retired_groups.contains(group) && !is_used
+    }
+
+    pub(super) fn prune_domain_groups(&mut self) {
+        for group in std::mem::take(&mut self.project.retired_groups) {
+            self.steps.remove(
+                "elasticloadbalancing:DeleteTargetGroup",
+                json!({"TargetGroupArn": group}),
+            );
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Compares and merges task definitions member by member. A *member* is one setting, such as an image, one environment variable or
+//! one mount. This module does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+const CONTAINERS: &str = "containerDefinitions";
+/// The objects and lists whose entries are separate members.
+const NESTED: [&str; 8] = [
+    CONTAINERS,
+    "volumes",
+    "environment",
+    "secrets",
+    "mountPoints",
+    "portMappings",
+    "dockerLabels",
+    "linuxParameters",
+];
+/// The members whose values often contain passwords, and so are not shown.
+const CONFIDENTIAL: [&str; 6] = [
+    "environment",
+    "command",
+    "entryPoint",
+    "healthCheck",
+    "dockerLabels",
+    "logConfiguration",
+];
+
+/// The keys that lead to a member. An item of a list is identified by its name, path or port.
+pub(super) type Path = Vec<String>;
+pub(super) type Members = BTreeMap<Path, Value>;
+
+fn is_nested(path: &[String]) -> bool {
+    match path {
+        [] => true,
+        [name] | [_, _, name] => NESTED.contains(&name.as_str()),
+        [list, _] => list == CONTAINERS,
+        _ => false,
+    }
+}
+
+fn key_of(item: &Value) -> String {
+    match item
+        .get("containerPort")
+        .or_else(|| item.get("containerPortRange"))
+    {
+        Some(port) => format!("{port}/{}", item["protocol"].as_str().unwrap_or("tcp")),
+        None => item["containerPath"]
+            .as_str()
+            .or(item["name"].as_str())
+            .unwrap_or_default()
+            .to_owned(),
+    }
+}
+
+fn entries(value: &Value) -> Vec<(String, &Value)> {
+    match value {
+        Value::Object(all) => all
+            .iter()
+            .map(|(key, value)| (key.clone(), value))
+            .collect(),
+        Value::Array(all) => all.iter().map(|item| (key_of(item), item)).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether the entry means the same as its absence. Tools that copy a described definition add such entries.
+fn is_default(key: &str, value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Array(all) => all.is_empty() || key == "compatibilities",
+        Value::Object(all) => all.is_empty(),
+        _ => key == "cpu" && value == 0 || key == "essential" && value == true,
+    }
+}
+
+pub(super) fn members(definition: &Value) -> Members {
+    let mut all = Members::new();
+    let mut open = vec![(Path::new(), definition)];
+    while let Some((path, value)) = open.pop() {
+        if !is_nested(&path) {
+            all.insert(path, value.clone());
+            continue;
+        }
+        let set = entries(value)
+            .into_iter()
+            .filter(|(key, value)| !is_default(key, value));
+        open.extend(set.map(|(key, value)| ([&path[..], &[key]].concat(), value)));
+    }
+    all
+}
+
+/// Copies the member at `path` from one definition to another, unless the other definition has that member.
+pub(super) fn copy(from: &Value, to: &mut Value, path: &[String]) {
+    let Some((key, rest)) = path.split_first() else {
+        return;
+    };
+    let Some((_, source)) = entries(from).into_iter().find(|it| it.0 == *key) else {
+        return;
+    };
+    let start = match source {
+        _ if rest.is_empty() => source.clone(),
+        Value::Array(_) => Value::Array(Vec::new()),
+        _ if from.is_array() => serde_json::json!({"name": key}),
+        _ => serde_json::json!({}),
+    };
+    let target = match to {
+        Value::Object(all) => all.entry(key).or_insert(start),
+        Value::Array(all) => {
+            let place = all
+                .iter()
+                .position(|it| key_of(it) == *key)
+                .unwrap_or(all.len());
+            all.extend((place == all.len()).then_some(start));
+            &mut all[place]
+        }
+        _ => return,
+    };
+    copy(source, target, rest);
+}
+
+/// The members of `running` that no version of the file has set. `earlier` has the members of the file's earlier versions.
+pub(super) fn foreign(running: &Members, earlier: &[Members], wanted: &Members) -> Vec<Path> {
+    let is_of_removed_container = |path: &Path| {
+        let name = [&path[..path.len().min(2)], &["name".to_owned()]].concat();
+        !wanted.contains_key(&name) && earlier.iter().any(|it| it.contains_key(&name))
+    };
+    let is_of_file =
+        |path: &Path| wanted.contains_key(path) || earlier.iter().any(|it| it.contains_key(path));
+    running
+        .keys()
+        .filter(|path| !is_of_file(path) && !is_of_removed_container(path))
+        .cloned()
+        .collect()
+}
+
+/// The name of a member in messages, such as `web.environment.PORT`.
+pub(super) fn name(path: &[String]) -> String {
+    path[usize::from(path.first().is_some_and(|it| it == CONTAINERS))..].join(".")
+}
+
+/// A short form of a member's value, unless the value may be confidential.
+fn shown(path: &[String], value: &Value) -> Option<String> {
+    if path
+        .get(2)
+        .is_some_and(|it| CONFIDENTIAL.contains(&it.as_str()))
+    {
+        return None;
+    }
+    match value {
+        Value::String(text) => Some(format!("{text:.200}")),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+        _ => {
+            let mode = if value["readOnly"] == true {
+                " (read-only)"
+            } else {
+                ""
+            };
+            Some(format!("{}{mode}", value["sourceVolume"].as_str()?))
+        }
+    }
+}
+
+/// Describes each member that differs.
+pub(super) fn differences(before: &Members, after: &Members) -> Vec<String> {
+    let paths = BTreeSet::from_iter(before.keys().chain(after.keys()));
+    let describe = |path: &Path| {
+        let change = match [before, after].map(|it| it.get(path).map(|value| shown(path, value))) {
+            [Some(Some(old)), Some(Some(new))] => format!("{old} -> {new}"),
+            [None, Some(Some(new))] => format!("set to {new}"),
+            [None, _] => "added".to_owned(),
+            [_, None] => "removed".to_owned(),
+            _ => "changed".to_owned(),
+        };
+        format!("{}: {change}", name(path))
+    };
+    paths
+        .into_iter()
+        .filter(|path| before.get(*path) != after.get(*path))
+        .map(describe)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_members_that_the_file_never_set_are_kept() {
+        let variable = |name: &str| json!({"name": name, "value": "secret"});
+        let earlier = json!({CONTAINERS: [{"name": "web", "image": "web:1", "environment": [variable("OLD")]}, {"name": "gone"}]});
+        let running = json!({"taskRoleArn": "role", CONTAINERS: [
+            {"name": "web", "image": "web:2", "cpu": 0, "environment": [variable("OLD"), variable("EXTRA")]},
+            {"name": "gone", "user": "1"},
+            {"name": "sidecar", "image": "proxy", "essential": false},
+        ]});
+        let mut wanted = json!({CONTAINERS: [{"name": "web", "image": "web:3", "environment": [variable("NEW")]}]});
+        for path in foreign(&members(&running), &[members(&earlier)], &members(&wanted)) {
+            copy(&running, &mut wanted, &path);
+        }
+        let expected = [
+            "gone.name: removed",
+            "gone.user: removed",
+            "web.environment.NEW: added",
+            "web.environment.OLD: removed",
+            "web.image: web:2 -> web:3",
+        ];
+        assert_eq!(differences(&members(&running), &members(&wanted)), expected);
+    }
+}

@@ -1,0 +1,310 @@
+//! Publishes a project's ports. The project gets one network load balancer, with a listener and a target group for each port.
+
+use quorate_core::State;
+use quorate_resources::elbv2::{
+    ADDRESS_TAG, Listener, LoadBalancer, SHARED_BALANCER, TargetGroup, forwarded,
+};
+use quorate_responses::project::{ADDRESS_IN_USE, Endpoint, Port, Service, Specification};
+use quorate_services_base::records::Record;
+use quorate_services_base::request::error;
+use serde_json::json;
+
+use super::network::Network;
+use super::pass::{Flow, Pass};
+use super::row::Project;
+use super::{domains, groups, invalid};
+use crate::ingress::{self, unique_name};
+
+pub(super) fn balancer_name(project: &Project) -> String {
+    unique_name(&format!("compose-{}", project.name), &project.name)
+}
+
+pub(super) fn balancer(state: &State, project: &Project) -> Option<Record<LoadBalancer>> {
+    let name = balancer_name(project);
+    Record::<LoadBalancer>::list(state, "").find(|it| it.data.load_balancer_name == name)
+}
+
+/// The addresses of the published ports, if the project's load balancer exists.
+pub(super) fn endpoints(
+    state: &State,
+    project: &Project,
+    specification: &Specification,
+) -> Vec<Endpoint> {
+    let Some(balancer) = balancer(state, project) else {
+        return Vec::new();
+    };
+    let endpoint = |(service, port): (&Service, &Port)| {
+        let host = port
+            .address
+            .map_or_else(|| balancer.data.dns_name.clone(), |it| it.to_string());
+        Endpoint {
+            service: service.name.clone(),
+            address: format!("{host}:{}", port.published),
+        }
+    };
+    published(&specification.services)
+        .into_iter()
+        .map(endpoint)
+        .collect()
+}
+
+fn published<'a>(services: impl IntoIterator<Item = &'a Service>) -> Vec<(&'a Service, &'a Port)> {
+    services
+        .into_iter()
+        .flat_map(|service| service.ports.iter().map(move |port| (service, port)))
+        .collect()
+}
+
+/// The port for health checks. A UDP port is checked through a TCP port of the same service, if the service has one.
+fn checked_port(service: &Service, port: &Port) -> String {
+    let other = service.ports.iter().find(|it| it.protocol != "udp");
+    match other.filter(|_| port.protocol == "udp") {
+        Some(other) => other.target.to_string(),
+        None => "traffic-port".to_owned(),
+    }
+}
+
+/// The target group's name. It does not depend on the container's port, so old and new tasks share the group while that port changes.
+fn group_name(service: &Service, port: &Port) -> String {
+    let identity = format!(
+        "{} {} {} {}",
+        service.family,
+        port.published,
+        checked_port(service, port),
+        port.protocol
+    );
+    unique_name(&service.family, &identity)
+}
+
+/// Whether the listener uses the same port number and transport protocol as `port`.
+fn overlaps(listener: &Listener, port: &Port) -> bool {
+    listener.port == port.published
+        && port
+            .protocols()
+            .any(|it| listener.protocol.transports().contains(&(it == "udp")))
+}
+
+impl Pass<'_> {
+    /// The listeners of the project's load balancer, and the listeners of all other load balancers.
+    fn listeners(&self) -> (Vec<Listener>, Vec<Listener>) {
+        let own = balancer(&self.steps.state, &self.project).map(|it| it.data.load_balancer_arn);
+        Record::<Listener>::list(&self.steps.state, "")
+            .map(|it| it.data)
+            .partition(|it| Some(&it.load_balancer_arn) == own.as_ref())
+    }
+
+    /// The target groups of the project's published ports, past and present.
+    pub(super) fn port_groups(&self) -> Vec<TargetGroup> {
+        let vpc = self.vpc().map(|it| it.data.vpc_id);
+        let prefix = format!("{:.22}", self.project.name);
+        let all = Record::<TargetGroup>::list(&self.steps.state, "").map(|it| it.data);
+        all.filter(|it| {
+            vpc.is_some()
+                && it.vpc_id == vpc
+                && !it.protocol.is_http()
+                && it.target_group_name.starts_with(&prefix)
+        })
+        .collect()
+    }
+
+    /// Finds or creates the project's load balancer, and returns its ARN.
+    fn ensure_balancer(&mut self, network: &Network) -> Flow<String> {
+        let found = balancer(&self.steps.state, &self.project).map(|it| it.data);
+        let arn = if let Some(found) = &found {
+            found.load_balancer_arn.clone()
+        } else {
+            let name = balancer_name(&self.project);
+            self.list("create", "load balancer", &name);
+            let body = json!({"Name": name, "Type": "network", "Subnets": [network.subnet]});
+            self.create(
+                "elasticloadbalancing:CreateLoadBalancer",
+                body,
+                "/LoadBalancers/0/LoadBalancerArn",
+            )?
+        };
+        let attached = found.map(|it| it.security_groups).unwrap_or_default();
+        if let Some(group) = network
+            .groups
+            .get(groups::BALANCER)
+            .filter(|it| !attached.contains(it))
+        {
+            if !attached.is_empty() {
+                return Err(invalid("Publishing a port on one address would open the project's load balancer to everyone, but you have attached your own security groups to it. Publish the port without the address.").into());
+            }
+            self.steps.write(
+                "elasticloadbalancing:SetSecurityGroups",
+                json!({"LoadBalancerArn": arn, "SecurityGroups": [group]}),
+            )?;
+        }
+        Ok(arn)
+    }
+
+    pub(super) fn ensure_ports(&mut self, network: &Network) -> Flow {
+        let of_domains = domains::ports(self.selected());
+        // HTTPS also uses port 80, for redirects and ACME.
+        self.remove_listeners(|port| {
+            of_domains.contains(&port) || port == 80 && of_domains.contains(&443)
+        })?;
+        let published = published(self.selected());
+        if published.is_empty() {
+            return Ok(());
+        }
+        let balancer = self.ensure_balancer(network)?;
+        let (mut own, others) = self.listeners();
+        let groups = self.port_groups();
+        for (service, port) in published {
+            self.commit_if_full()?;
+            let name = group_name(service, port);
+            let group = if let Some(found) = groups.iter().find(|it| it.target_group_name == name) {
+                found.target_group_arn.clone()
+            } else {
+                let body = json!({
+                    "Name": name, "Protocol": port.protocol.to_uppercase(), "Port": port.published, "TargetType": "ip", "VpcId": network.vpc,
+                    "HealthCheckPort": checked_port(service, port), "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
+                });
+                self.create(
+                    "elasticloadbalancing:CreateTargetGroup",
+                    body,
+                    "/TargetGroups/0/TargetGroupArn",
+                )?
+            };
+            let is_served = |it: &Listener| {
+                it.bind_address == port.address
+                    && forwarded(&it.default_actions)
+                        .iter()
+                        .any(|it| it.target_group_arn == group)
+            };
+            if !own.iter().any(is_served) {
+                check_free(&others, port)?;
+                let replaced = Vec::from_iter(own.extract_if(.., |it| overlaps(it, port)));
+                let label = format!(
+                    "{}/{} to {}:{}",
+                    port.published, port.protocol, service.name, port.target
+                );
+                self.list(
+                    if replaced.is_empty() {
+                        "create"
+                    } else {
+                        "update"
+                    },
+                    "port",
+                    &label,
+                );
+                self.create_listener(&balancer, port, &group, &replaced)?;
+            }
+            self.project
+                .attachments
+                .entry(service.family.clone())
+                .or_default()
+                .targets
+                .push((group, port.target));
+        }
+        Ok(())
+    }
+
+    /// Creates a listener in the place of `replaced`, because the address of a listener cannot be changed.
+    fn create_listener(
+        &mut self,
+        balancer: &str,
+        port: &Port,
+        group: &str,
+        replaced: &[Listener],
+    ) -> Flow {
+        if replaced.is_empty() {
+            ingress::check_new_port(&self.steps, port.published)?;
+        }
+        for old in replaced {
+            self.steps.write(
+                "elasticloadbalancing:DeleteListener",
+                json!({"ListenerArn": old.listener_arn}),
+            )?;
+        }
+        let body = json!({
+            "LoadBalancerArn": balancer, "Port": port.published, "Protocol": port.protocol.to_uppercase(),
+            "DefaultActions": [{"Type": "forward", "TargetGroupArn": group}],
+            "Tags": port.address.map(|address| json!([{"Key": ADDRESS_TAG, "Value": address}])),
+        });
+        Ok(self
+            .steps
+            .write("elasticloadbalancing:CreateListener", body)?)
+    }
+
+    /// Deletes the listeners that the specification no longer publishes, if `is_due` holds for their port. A listener that a user has
+    /// added for another target group stays until `down`.
+    fn remove_listeners(&mut self, is_due: impl Fn(u16) -> bool) -> Flow {
+        let published = published(&self.specification.services);
+        let groups = self.port_groups();
+        for listener in self.listeners().0 {
+            let is_own = forwarded(&listener.default_actions).iter().any(|to| {
+                groups
+                    .iter()
+                    .any(|it| it.target_group_arn == to.target_group_arn)
+            });
+            if (is_own || self.is_removal())
+                && is_due(listener.port)
+                && published.iter().all(|(_, port)| !overlaps(&listener, port))
+            {
+                self.commit_if_full()?;
+                self.list("remove", "port", &listener.port.to_string());
+                self.steps.write(
+                    "elasticloadbalancing:DeleteListener",
+                    json!({"ListenerArn": listener.listener_arn}),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn prune_ports(&mut self) -> Flow {
+        self.remove_listeners(|_| true)?;
+        if let Some(balancer) =
+            balancer(&self.steps.state, &self.project).filter(|_| self.listeners().0.is_empty())
+        {
+            self.list("remove", "load balancer", &balancer.data.load_balancer_name);
+            self.steps.write(
+                "elasticloadbalancing:DeleteLoadBalancer",
+                json!({"LoadBalancerArn": balancer.data.load_balancer_arn}),
+            )?;
+        }
+        let wanted = Vec::from_iter(
+            published(&self.specification.services)
+                .into_iter()
+                .map(|(service, port)| group_name(service, port)),
+        );
+        for group in self
+            .port_groups()
+            .iter()
+            .filter(|it| !wanted.contains(&it.target_group_name))
+        {
+            self.steps.remove(
+                "elasticloadbalancing:DeleteTargetGroup",
+                json!({"TargetGroupArn": group.target_group_arn}),
+            );
+        }
+        Ok(())
+    }
+}
+
+fn check_free(others: &[Listener], port: &Port) -> Flow {
+    let Some(other) = others.iter().find(|it| overlaps(it, port)) else {
+        return Ok(());
+    };
+    let name = other
+        .load_balancer_arn
+        .rsplit('/')
+        .nth(1)
+        .unwrap_or_default();
+    let advice = if name == SHARED_BALANCER {
+        "To share the port, give the service a host name under x-quorate instead."
+    } else {
+        "Publish another port."
+    };
+    Err(error(
+        ADDRESS_IN_USE,
+        format!(
+            "The port {} is taken by the load balancer {name}. {advice}",
+            port.published
+        ),
+    )
+    .into())
+}

@@ -1,0 +1,402 @@
+//! Finds the ways in which a submission could hide data, blank a value that is in use, or replace another application.
+//!
+//! The checks run before the submission is recorded in the project's checkouts.
+
+use std::collections::BTreeSet;
+
+use quorate_aws::exception::Exception;
+use quorate_core::documents::definition::privileges::host_access;
+use quorate_core::state::ServiceStatus;
+use quorate_resources::extensions::SEED_LABEL;
+use quorate_responses::project::{Action, Service, Variable};
+use quorate_services_base::json::{items, text};
+use quorate_services_base::records::{Record, object};
+use serde_json::Value;
+
+use super::definition::Wanted;
+use super::directories::unwritten_seed;
+use super::merge::{self, members};
+use super::mounts::{self, Mount, Storage, has_data, volumes_of};
+use super::pass::Pass;
+use super::row::{Checkout, Project};
+
+/// The image's name without its registry, tag and digest.
+fn image_name(definition: &Value) -> &str {
+    let image = text(&definition["containerDefinitions"][0]["image"]);
+    image
+        .rsplit('/')
+        .next()
+        .and_then(|it| it.split([':', '@']).next())
+        .unwrap_or_default()
+}
+
+impl Pass<'_> {
+    pub(super) fn risks(&self, removes_orphans: bool) -> Result<BTreeSet<String>, Exception> {
+        let mut risks = BTreeSet::new();
+        if self.is_removal() {
+            return Ok(risks);
+        }
+        let mut definitions = Vec::new();
+        let is_up = self.project.action() == Some(Action::Up);
+        let mut is_changed = false;
+        for service in self.selected() {
+            let wanted = self.wanted(service)?;
+            if is_up && !wanted.running.is_null() {
+                risks.extend(self.blanked_values(service, &wanted));
+                risks.extend(self.emptied_mounts(&wanted));
+                risks.extend(self.other_image(service, &wanted));
+            }
+            risks.extend(gained_host_access(service, &wanted));
+            is_changed |= members(&wanted.running) != members(&wanted.definition);
+            definitions.push(wanted.definition);
+        }
+        risks.extend(self.hidden_data(&definitions));
+        risks.extend(
+            self.new_volumes()
+                .iter()
+                .filter_map(|name| self.older_data(name)),
+        );
+        if is_up {
+            risks.extend(self.other_repository());
+            risks.extend(self.orphans().filter(|_| !removes_orphans));
+            risks.extend(self.missing_inputs().into_iter().filter(|_| is_changed));
+            risks.extend(self.unsent_edits());
+        }
+        Ok(risks)
+    }
+
+    fn own_checkout(&self) -> Option<&Checkout> {
+        self.project
+            .checkouts
+            .iter()
+            .find(|it| it.origin.is_same_checkout(&self.specification.origin))
+    }
+
+    fn hidden_data(&self, definitions: &[Value]) -> Vec<String> {
+        let state = self.steps.cx.state;
+        let Project {
+            cluster,
+            mounts: before,
+            ..
+        } = &self.project;
+        let wanted = Vec::from_iter(definitions.iter().flat_map(mounts::of));
+        let containers = BTreeSet::from_iter(definitions.iter().flat_map(mounts::containers));
+        let is_untouched = |old: &Mount| {
+            !containers.contains(old.container.as_str())
+                && self
+                    .specification
+                    .services
+                    .iter()
+                    .flat_map(|it| mounts::containers(&it.definition))
+                    .any(|it| it == old.container)
+        };
+        // Adding `:ro` to a directory that no service has written to loses nothing.
+        let becomes_copy = |old: &Mount| {
+            let new = wanted.iter().find(|it| {
+                (&it.container, &it.path) == (&old.container, &old.path)
+                    && it.storage == Storage::Disposable
+            });
+            let directory = new
+                .and_then(|it| self.specification.directories.get(&it.source))
+                .filter(|it| !it.is_empty);
+            let paths = directory
+                .zip(self.project.volumes.get(&old.source))
+                .map(|(new, old)| [&new.path, &old.source].map(|it| it.trim_start_matches("./")));
+            paths.is_some_and(|[new, old]| new == old)
+                && unwritten_seed(state, cluster, &old.source).is_some()
+        };
+        let with_data = before
+            .iter()
+            .filter(|it| it.storage == Storage::Outside || has_data(state, cluster, &it.source));
+        with_data
+            .filter(|old| !is_untouched(old) && !becomes_copy(old))
+            .filter_map(|old| {
+                mounts::hidden(
+                    old,
+                    before,
+                    &wanted,
+                    containers.contains(old.container.as_str()),
+                )
+            })
+            .collect()
+    }
+
+    /// Says why a volume that is about to be created would have older data than its service had before.
+    fn older_data(&self, name: &str) -> Option<String> {
+        let state = self.steps.cx.state;
+        if self.project.volumes.get(name).is_some_and(|it| it.had_data) {
+            let former = self
+                .project
+                .former_cluster
+                .as_ref()
+                .filter(|it| has_data(state, it, name));
+            return Some(match former {
+                Some(cluster) => format!(
+                    "volumes.{name}: the volume would be created anew, because its data is in the cluster {cluster}. To use that data, add --cluster {cluster}."
+                ),
+                None => format!(
+                    "volumes.{name}: the volume was released or lost, so it would be created anew. To get its data back, run `quorate volume restore {name}` first."
+                ),
+            });
+        }
+        let origin = &self.specification.origin;
+        let suffix = name
+            .strip_prefix(&self.project.name)
+            .filter(|_| !self.project.volumes.contains_key(name))?;
+        let directory = self.specification.directories.get(name);
+        let fingerprint = directory
+            .filter(|it| !it.is_empty && !it.fingerprint.is_empty())
+            .map(|it| &it.fingerprint);
+        let others = Record::<Project>::list(state, "").map(|it| it.data);
+        others.filter(|it| it.name != self.project.name && super::describe::may_see(self.steps.cx, &it.cluster)).find_map(|other| {
+            let volume = format!("{}{suffix}", other.name);
+            let is_predecessor = |it: &Checkout| {
+                // With another --project-name, Compose gives the same directory new named volumes too.
+                let is_same_place = it.origin.is_same_checkout(origin) && (directory.is_some() || it.origin.directory != origin.directory);
+                is_same_place || other.is_down() && fingerprint.is_some() && it.fingerprints.get(&volume) == fingerprint
+            };
+            (other.checkouts.iter().any(is_predecessor) && has_data(state, &other.cluster, &volume)).then(|| {
+                let what = directory.map_or(name, |it| &it.path);
+                let old = &other.written_name;
+                format!("volumes: {what} would not show the data that this directory's services wrote as the project {old}, which stays in the volume {volume}. To go on with that data, add `name: {old}` to the file.")
+            })
+        })
+    }
+
+    /// Finds the edited directories that cannot be sent, because a service has written to their volumes.
+    fn unsent_edits(&self) -> Vec<String> {
+        let state = self.steps.cx.state;
+        let cluster = &self.project.cluster;
+        let mut written = volumes_of(self.selected());
+        written.retain(|name, it| {
+            it.is_directory()
+                && has_data(state, cluster, name)
+                && unwritten_seed(state, cluster, name).is_none()
+        });
+        let unsent = |name: &String| {
+            let directory = self
+                .specification
+                .directories
+                .get(name)
+                .filter(|it| !it.is_empty && !it.fingerprint.is_empty())?;
+            let known = Vec::from_iter(
+                self.project
+                    .checkouts
+                    .iter()
+                    .filter_map(|it| it.fingerprints.get(name)),
+            );
+            (!known.is_empty() && !known.contains(&&directory.fingerprint)).then(|| {
+                format!("volumes: {} has changed on this machine, but is not sent, because that could overwrite what a service wrote to the volume {name}. Copy single files with `quorate cp`. If no service needs to write there, mount the path with :ro.", directory.path)
+            })
+        };
+        written.keys().filter_map(unsent).collect()
+    }
+
+    fn blanked_values(&self, service: &Service, wanted: &Wanted) -> Vec<String> {
+        let next = members(&wanted.definition);
+        // Without an earlier submission, only a value that gets shorter shows that one of its variables used to be set.
+        let may_be_partial = self.project.checkouts.is_empty()
+            && self
+                .specification
+                .variables
+                .values()
+                .any(|it| *it == Variable::Blank);
+        let mut risks = Vec::new();
+        for (path, old) in members(&wanted.running)
+            .iter()
+            .filter(|it| it.0.get(2).is_some_and(|it| it == "environment"))
+        {
+            let old = text(&old["value"]);
+            let new = next.get(path).map(|it| text(&it["value"]));
+            if !old.is_empty() && new == Some("")
+                || may_be_partial && new.unwrap_or_default().len() < old.len()
+            {
+                risks.push(format!("services.{}: the running service has a value here, which would be blanked. Set the variable, or bring the .env file that has it.", merge::name(path)));
+            }
+        }
+        let data_directory = |it: &Value| {
+            items(&it["containerDefinitions"][0]["environment"])
+                .iter()
+                .find(|it| it["name"] == "PGDATA")
+                .cloned()
+        };
+        let has_volume = mounts::sticky_volumes(&wanted.running)
+            .any(|it| has_data(self.steps.cx.state, &self.project.cluster, &it.0));
+        if has_volume && data_directory(&wanted.running) != data_directory(&wanted.definition) {
+            risks.push(format!("services.{}.environment.PGDATA: PostgreSQL would look for its data in another directory, and could create an empty database. Restore the old value.", service.name));
+        }
+        risks
+    }
+
+    /// Finds the mounted files and read-only directories that have content in the cluster, and none on the submitter's machine.
+    fn emptied_mounts(&self, wanted: &Wanted) -> Vec<String> {
+        let seed = |definition: &Value, name: &str| {
+            let volume = items(&definition["volumes"])
+                .iter()
+                .find(|it| it["name"] == name)?;
+            volume["dockerVolumeConfiguration"]["labels"][SEED_LABEL]
+                .as_str()
+                .map(str::to_owned)
+        };
+        let running = members(&wanted.running);
+        let before = mounts::of(&wanted.running);
+        let emptied = |new: Mount| {
+            let directory = self
+                .specification
+                .directories
+                .get(&new.source)
+                .filter(|it| it.is_empty)?;
+            let was_file = running.contains_key(
+                &["containerDefinitions", &new.container, "secrets", &new.path].map(str::to_owned)
+                    [..],
+            );
+            let old = before.iter().find(|it| {
+                (&it.container, &it.path) == (&new.container, &new.path)
+                    && it.storage == Storage::Disposable
+            });
+            let old = old.and_then(|it| seed(&wanted.running, &it.source));
+            let was_empty = self
+                .history
+                .values()
+                .flat_map(|it| it.directories.values())
+                .any(|it| it.is_empty && it.image == old);
+            (was_file || old.is_some() && !was_empty && old != seed(&wanted.definition, &new.source)).then(|| {
+                format!("services.{}.volumes: {} is empty or missing on this machine, so the running service would lose the content of {}. Bring those files into this checkout.", new.container, directory.path, new.path)
+            })
+        };
+        mounts::of(&wanted.definition)
+            .into_iter()
+            .filter_map(emptied)
+            .collect()
+    }
+
+    /// Finds the variables and files that the last submission had, and this submission lacks.
+    fn missing_inputs(&self) -> Vec<String> {
+        let Some(last) = self.project.checkouts.first() else {
+            return Vec::new();
+        };
+        let origin = &self.specification.origin;
+        let files = missing_files(last, &origin.files);
+        let is_same_source = last.origin.is_same_checkout(origin) && files.is_empty();
+        let is_lost =
+            |now: Variable| now == Variable::Blank || now == Variable::Defaulted && !is_same_source;
+        let lost = self.specification.variables.iter().filter(|(name, now)| {
+            last.variables.get(*name) == Some(&Variable::Set) && is_lost(**now)
+        });
+        let mut risks = Vec::from_iter(lost.map(|(name, _)| format!("${name}: the variable had a value in the last `up`, from {}, and has none now. Set the variable, or bring the .env file that has it.", last.origin)));
+        let files = Vec::from_iter(files.into_iter().filter(|it| *it != ".env"));
+        if !files.is_empty() {
+            risks.push(format!("{}: the last `up`, from {}, also read this, so the services would lose the settings in it. Bring the same files, and name them in the same way.", files.join(", "), last.origin));
+        }
+        risks
+    }
+
+    fn other_repository(&self) -> Option<String> {
+        let own = &self.specification.origin.repository;
+        let last = &self
+            .project
+            .checkouts
+            .iter()
+            .find(|it| !it.origin.repository.is_empty())?
+            .origin
+            .repository;
+        let is_in_use = self.project.volumes.values().any(|it| it.had_data)
+            || self.project.services(self.steps.cx.state).next().is_some();
+        (is_in_use && !own.is_empty() && own != last && self.own_checkout().is_none()).then(|| {
+            format!("name: the project {} comes from the repository {last}, and this checkout is of {own}. If this is another application, choose another --project-name.", self.project.name)
+        })
+    }
+
+    /// Without Git, an unknown checkout that runs other software is the only sign of another application.
+    fn other_image(&self, service: &Service, wanted: &Wanted) -> Option<String> {
+        let last = &self.project.checkouts.first()?.origin;
+        let has_repositories =
+            !last.repository.is_empty() && !self.specification.origin.repository.is_empty();
+        let [old, new] = [&wanted.running, &wanted.definition].map(image_name);
+        let is_built = new == service.family || old == service.name;
+        (old != new && !is_built && !has_repositories && self.own_checkout().is_none()).then(|| {
+            format!("services.{}.image: {new} would replace {old}, which was deployed from {last}. If this is another application, choose another --project-name.", service.name)
+        })
+    }
+
+    /// Names the services and domains that would be removed, although these files of this checkout did not deploy them.
+    fn orphans(&self) -> Option<String> {
+        let wanted = deployed_by(&self.specification.services);
+        let own = self
+            .own_checkout()
+            .filter(|it| missing_files(it, &self.specification.origin.files).is_empty());
+        let active = self
+            .project
+            .services(self.steps.cx.state)
+            .filter(|it| it.status == ServiceStatus::Active && self.only().is_empty());
+        let existing = Vec::from_iter(
+            active
+                .map(|it| it.key.name.to_string())
+                .chain(self.affected_domains().into_keys()),
+        );
+        // A file that replaces everything is probably another application, or lacks a `-f`.
+        let keeps_some = existing.iter().any(|it| wanted.contains(it)) || !self.only().is_empty();
+        let may_remove =
+            |name: &String| keeps_some && own.is_some_and(|it| it.deployed.contains(name));
+        let orphans = Vec::from_iter(
+            existing
+                .iter()
+                .filter(|it| !wanted.contains(*it) && !may_remove(it))
+                .cloned(),
+        );
+        let first = orphans.first()?;
+        let source = self
+            .project
+            .checkouts
+            .iter()
+            .find(|it| it.deployed.contains(first));
+        let source = source.map_or_else(
+            || "an earlier release".to_owned(),
+            |it| {
+                format!(
+                    "{} in {}",
+                    Vec::from_iter(it.origin.files.iter().cloned()).join(" and "),
+                    it.origin
+                )
+            },
+        );
+        Some(format!(
+            "services: this file would remove {}, which came from {source}. If this is another application, choose another --project-name. If the removal is intended, add --remove-orphans.",
+            orphans.join(", ")
+        ))
+    }
+}
+
+/// The families and URLs of the services.
+pub(super) fn deployed_by<'a>(services: impl IntoIterator<Item = &'a Service>) -> BTreeSet<String> {
+    services
+        .into_iter()
+        .flat_map(|it| it.domains.iter().map(|it| &it.url).chain([&it.family]))
+        .cloned()
+        .collect()
+}
+
+/// The files that `earlier` read and that are not among `files`. If there are as many files as before, they count as renamed.
+fn missing_files<'a>(earlier: &'a Checkout, files: &BTreeSet<String>) -> Vec<&'a str> {
+    let is_fewer = files.len() < earlier.origin.files.len();
+    earlier
+        .origin
+        .files
+        .iter()
+        .filter(|it| is_fewer && !files.contains(*it))
+        .map(String::as_str)
+        .collect()
+}
+
+/// Someone with fewer permissions may have added the kept members, which must not gain access to the host unnoticed.
+fn gained_host_access(service: &Service, wanted: &Wanted) -> Option<String> {
+    let kept = merge::name(wanted.kept.first()?);
+    let before = host_access(&object(&wanted.running));
+    let gained = host_access(&object(&wanted.definition))
+        .into_iter()
+        .find(|it| !before.contains(it))?;
+    Some(format!(
+        "services.{}: the service gains access to its host ({gained}), and has settings that are not from the file, such as {kept}. Review those settings, or drop them with --reset.",
+        service.name
+    ))
+}

@@ -1,0 +1,248 @@
+//! The row of a project. The specification of each version is a part of the row, named after the version's number.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::ids::{ClusterName, DefinitionId, DeploymentId, ServiceKey, TaskId};
+use quorate_core::state::{Service, ServiceStatus, TaskDefinition};
+use quorate_core::{Millis, State};
+use quorate_responses::project::{
+    Action, Origin, PROJECT_TAG, Specification, Status, Variable, Version,
+};
+use quorate_services_base::records::{Record, Resource};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::mounts::Mount;
+use super::progress::Progress;
+use super::tag;
+
+/// A project. The row's id is the project's name, which is unique across clusters.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Project {
+    pub(super) name: String,
+    pub(super) written_name: String,
+    pub(crate) cluster: ClusterName,
+    /// The cluster that the project was in before it was taken down and moved.
+    pub(super) former_cluster: Option<ClusterName>,
+    /// The last versions, newest first.
+    pub(super) versions: Vec<Version>,
+    /// The numbers of the versions that have been applied at least once.
+    pub(super) applied: BTreeSet<u64>,
+    pub(super) work: Work,
+    /// What each checkout submitted last. The newest submission comes first.
+    pub(super) checkouts: Vec<Checkout>,
+    pub(super) volumes: BTreeMap<String, Volume>,
+    /// Where containers last mounted data. An entry outlives its service for as long as the data exists.
+    pub(super) mounts: BTreeSet<Mount>,
+    /// The network resources of each service, by family.
+    pub(super) attachments: BTreeMap<String, Attachments>,
+    /// Where each URL leads that a specification has set.
+    pub(super) domains: BTreeMap<String, Route>,
+    /// Target groups that have lost a domain, and are deleted once nothing uses them.
+    pub(super) retired_groups: BTreeSet<String>,
+    /// The revision with which each job last succeeded, by family.
+    pub(super) completed_jobs: BTreeMap<String, DefinitionId>,
+    /// The services that get a circuit breaker once they have a deployment to roll back to.
+    pub(super) without_breaker: BTreeSet<String>,
+}
+
+impl Resource for Project {
+    const KIND: &'static str = "quorate:project";
+}
+
+/// The options and the progress of the newest version.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Work {
+    /// The submitter, whose permissions apply. `None` for an administrator.
+    pub(super) author: Option<Map<String, Value>>,
+    /// The id of the cluster's last restore at the time of the submission.
+    pub(super) restoration: Option<String>,
+    /// The revision of the generic table at the time of the submission.
+    pub(super) table_revision: u64,
+
+    pub(super) reset: bool,
+    pub(super) delete_volumes: BTreeSet<String>,
+    /// The volumes whose content is replaced by an edited directory.
+    pub(super) refilled: BTreeSet<String>,
+    /// The services that must be restarted, on request or because a dependency was deployed. A later version takes this set over.
+    pub(super) restarts: BTreeSet<String>,
+    pub(super) phase: Phase,
+    /// When the controller began to wait for the agents to confirm the content of `refilled`.
+    pub(super) refill_awaited_at: Option<Millis>,
+    pub(super) waiting_for: Option<String>,
+    /// The services whose deployment has begun, by their names in the file.
+    pub(super) members: BTreeMap<String, Member>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// Creates networks, names, ports and domains.
+    #[default]
+    Prepare,
+    /// Removes the services that have left the file. A renamed service must give up its volumes before its successor can start.
+    Remove,
+    /// Deploys each service as soon as its dependencies are ready.
+    Deploy,
+    /// Removes what only the old tasks needed.
+    Clean,
+}
+
+/// The deployment of one service, or the run of one job.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Member {
+    pub(super) began_at: Millis,
+    pub(super) deployment: Option<DeploymentId>,
+    pub(super) task: Option<TaskId>,
+    /// How many tasks of the deployment had failed at `began_at`.
+    pub(super) earlier_failures: u64,
+    /// Whether new tasks were started.
+    pub(super) is_changed: bool,
+    /// Set once the member is stable or has failed.
+    pub(super) outcome: Option<Progress>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Checkout {
+    pub(super) origin: Origin,
+    /// The families and URLs that this checkout has deployed, and may therefore remove.
+    pub(super) deployed: BTreeSet<String>,
+    /// The fingerprints of its directories, by volume name.
+    pub(super) fingerprints: BTreeMap<String, String>,
+    pub(super) variables: BTreeMap<String, Variable>,
+}
+
+/// A sticky volume that the project has mounted.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Volume {
+    /// The local path, `image` or `anonymous`. Empty for a named volume.
+    pub(super) source: String,
+    pub(super) is_external: bool,
+    /// Whether the volume has been seen with data.
+    pub(super) had_data: bool,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Attachments {
+    pub(super) subnet: String,
+    pub(super) security_groups: Vec<String>,
+    /// The ARN of the Cloud Map service.
+    pub(super) registry: Option<String>,
+    /// The ARNs of target groups, each with its container port.
+    pub(super) targets: Vec<(String, u16)>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Route {
+    pub(super) family: String,
+    pub(super) container_port: u16,
+    /// The ARN of the target group.
+    pub(super) group: String,
+}
+
+impl Attachments {
+    pub(super) fn network_configuration(&self) -> Value {
+        json!({"awsvpcConfiguration": {"subnets": [self.subnet], "securityGroups": self.security_groups, "assignPublicIp": "DISABLED"}})
+    }
+}
+
+impl Volume {
+    pub(super) fn is_directory(&self) -> bool {
+        self.source.starts_with(['.', '~'])
+    }
+}
+
+impl Project {
+    pub(super) fn new(name: &str, written_name: &str, cluster: ClusterName) -> Self {
+        Self {
+            name: name.to_owned(),
+            written_name: written_name.to_owned(),
+            cluster,
+            former_cluster: None,
+            versions: Vec::new(),
+            applied: BTreeSet::new(),
+            work: Work::default(),
+            checkouts: Vec::new(),
+            volumes: BTreeMap::new(),
+            mounts: BTreeSet::new(),
+            attachments: BTreeMap::new(),
+            domains: BTreeMap::new(),
+            retired_groups: BTreeSet::new(),
+            completed_jobs: BTreeMap::new(),
+            without_breaker: BTreeSet::new(),
+        }
+    }
+
+    /// Whether the controller has work to do for the newest version.
+    #[must_use]
+    pub fn is_applying(&self) -> bool {
+        self.versions
+            .first()
+            .is_some_and(|it| it.status == Status::Applying)
+    }
+
+    pub(super) fn action(&self) -> Option<Action> {
+        self.versions.first().map(|it| it.action)
+    }
+
+    /// Whether `down` has completed.
+    pub(super) fn is_down(&self) -> bool {
+        self.action() == Some(Action::Down) && self.versions[0].status == Status::Applied
+    }
+
+    /// Whether the version has been applied to all services.
+    pub(super) fn is_baseline(&self, version: &Version) -> bool {
+        version.only.is_empty() && self.applied.contains(&version.number)
+    }
+
+    /// The service with this name in the project's cluster, even if it is draining or belongs to no project.
+    pub(super) fn service<'a>(&self, state: &'a State, family: &str) -> Option<&'a Service> {
+        let key = ServiceKey {
+            cluster: self.cluster.clone(),
+            name: family.parse().ok()?,
+        };
+        state
+            .service(&key)
+            .filter(|it| it.status != ServiceStatus::Inactive)
+    }
+
+    pub(super) fn has(&self, service: &Service) -> bool {
+        service.status != ServiceStatus::Inactive
+            && service.key.name.as_str().starts_with(&self.name)
+            && tag(&service.tags, PROJECT_TAG) == Some(&self.name)
+    }
+
+    /// The project's services, including those that are draining.
+    pub(super) fn services<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Service> {
+        state.services_in(&self.cluster).filter(|it| self.has(it))
+    }
+
+    /// The task definition of a service's newest deployment.
+    pub(super) fn running<'a>(&self, state: &'a State, family: &str) -> Option<&'a TaskDefinition> {
+        let service = self
+            .service(state, family)
+            .filter(|it| self.has(it) && it.status == ServiceStatus::Active)?;
+        state.definition(&service.primary()?.definition)
+    }
+
+    /// The name of the Cloud Map namespace, which is also the containers' search domain.
+    pub(super) fn domain(&self) -> String {
+        format!("{}.local", self.name)
+    }
+}
+
+/// The stored specifications of a project, by version.
+pub(super) type History = BTreeMap<u64, Specification>;
+
+pub(super) fn history(state: &State, record: &Record<Project>) -> History {
+    let numbers = record.data.versions.iter().map(|it| it.number);
+    numbers
+        .filter_map(|number| Some((number, record.part(state, &number.to_string())?)))
+        .collect()
+}

@@ -1,0 +1,394 @@
+//! Creates and updates the ECS services of a project. An update sends only the members that the file decides.
+
+use quorate_core::documents::Scheduling;
+use quorate_core::state::{self, Rollout, ServiceStatus};
+use quorate_resources::extensions::COLOCATION_SUFFIX;
+use quorate_responses::project::{PROJECT_TAG, Service};
+use quorate_services_base::json::{items, text};
+use quorate_services_base::records::Record;
+use quorate_services_monitoring::autoscaling::targets::Target;
+use serde_json::{Map, Value, json};
+
+use super::definition::document;
+use super::pass::{Flow, Pass};
+use super::row::Member;
+use super::{domains, groups, invalid, mounts};
+use crate::ingress::{self, Backend};
+
+/// The health check grace period. It is long because Compose never stops a container for starting slowly.
+const GRACE_S: u64 = 300;
+/// The grace period in the first deployment of a service with volumes. A database that is stopped during its initial import would
+/// restart with half of its data.
+const FIRST_GRACE_S: u64 = 86_400;
+
+/// Whether UpdateService can turn `found` into `service`.
+pub(super) fn can_become(found: &state::Service, service: &Service) -> bool {
+    !service.is_job() && service.replicas.is_none() == (found.spec.scheduling == Scheduling::Daemon)
+}
+
+fn breaker(is_enabled: bool) -> Value {
+    json!({"enable": is_enabled, "rollback": is_enabled})
+}
+
+fn percentages(service: &Service) -> Value {
+    match service.replicas {
+        None => json!({}),
+        Some(_) if service.stops_first => {
+            json!({"minimumHealthyPercent": 0, "maximumPercent": 100})
+        }
+        Some(_) => json!({"minimumHealthyPercent": 100, "maximumPercent": 200}),
+    }
+}
+
+fn has_same_items(one: &Value, other: &Value) -> bool {
+    items(one).len() == items(other).len() && items(one).iter().all(|it| items(other).contains(it))
+}
+
+impl Pass<'_> {
+    fn existing(&self, service: &Service) -> Option<&state::Service> {
+        self.project
+            .service(&self.steps.state, &service.family)
+            .filter(|it| it.status == ServiceStatus::Active)
+    }
+
+    /// The members of the service's newest revision, such as its load balancers.
+    fn revision(&self, service: &Service) -> Value {
+        let revision = self
+            .existing(service)
+            .and_then(|it| self.steps.state.revision(it.primary()?.id));
+        revision
+            .map(|it| it.document.object().into())
+            .unwrap_or_default()
+    }
+
+    /// The entries of `loadBalancers` that the file has not set.
+    pub(super) fn foreign_targets(&self, service: &Service) -> Vec<Value> {
+        let mut all = items(&self.revision(service)["loadBalancers"]).to_vec();
+        let of_ports = if all.is_empty() {
+            Vec::new()
+        } else {
+            self.port_groups()
+        };
+        all.retain(|target| {
+            let group = text(&target["targetGroupArn"]);
+            let is_of_domain = self.project.domains.values().any(|it| it.group == group);
+            !is_of_domain
+                && !self.is_retired(group)
+                && of_ports.iter().all(|it| it.target_group_arn != group)
+        });
+        all
+    }
+
+    /// The service's network, load balancers and registry, as far as they differ from its newest revision.
+    fn changed_attachments(&self, service: &Service) -> Map<String, Value> {
+        let mut own = self
+            .project
+            .attachments
+            .get(&service.family)
+            .cloned()
+            .unwrap_or_default();
+        let before = self.revision(service);
+        let container = &service.definition["containerDefinitions"][0]["name"];
+        let targets = own.targets.iter().map(|(group, port)| json!({"targetGroupArn": group, "containerName": container, "containerPort": port}));
+        let mut changed = Map::new();
+        changed.insert(
+            "loadBalancers".into(),
+            targets.chain(self.foreign_targets(service)).collect(),
+        );
+        changed.insert(
+            "serviceRegistries".into(),
+            own.registry
+                .iter()
+                .map(|arn| json!({"registryArn": arn}))
+                .collect(),
+        );
+        changed.retain(|member, value| !has_same_items(value, &before[member]));
+        let old_groups = &before["networkConfiguration"]["awsvpcConfiguration"]["securityGroups"];
+        let added = items(old_groups)
+            .iter()
+            .map(text)
+            .filter(|id| !groups::is_of_any_project(&self.steps.state, id));
+        own.security_groups.extend(added.map(str::to_owned));
+        if service.has_own_address()
+            && (old_groups.is_null() || !has_same_items(&json!(own.security_groups), old_groups))
+        {
+            changed.insert("networkConfiguration".into(), own.network_configuration());
+        }
+        changed
+    }
+
+    pub(super) fn deploy_service(&mut self, service: &Service, is_forced: bool) -> Flow<Member> {
+        let found = self
+            .project
+            .service(&self.steps.state, &service.family)
+            .cloned();
+        match &found {
+            Some(it) if !self.project.has(it) => {
+                return Err(self.taken(&format!("service {}", service.family)));
+            }
+            Some(it) if it.status != ServiceStatus::Active => {
+                self.wait_for(format!("the deleted service {} to stop", service.family))?;
+            }
+            _ => {}
+        }
+        let definition = self.ensure_definition(service)?;
+        let mut body = Value::from(self.changed_attachments(service));
+        let before = found.as_ref().and_then(state::Service::primary);
+        if before.is_none_or(|it| it.definition != definition) {
+            body["taskDefinition"] = self.steps.cx.arn_scope.definition(&definition).into();
+        }
+        match &found {
+            None => self.create_service(service, body)?,
+            Some(it) if it.status == ServiceStatus::Active => {
+                self.update_service(service, it, body, is_forced)?;
+            }
+            // Only a rehearsal gets here, because it cannot wait for the old service to stop.
+            Some(_) => _ = self.list("create", "service", &service.family),
+        }
+        let primary = self.existing(service).and_then(state::Service::primary);
+        Ok(Member {
+            began_at: self.steps.cx.now,
+            deployment: primary.map(|it| it.id),
+            earlier_failures: primary.map_or(0, |it| it.failed_in_all),
+            is_changed: primary.map(|it| it.id) != before.map(|it| it.id),
+            ..Member::default()
+        })
+    }
+
+    fn create_service(&mut self, service: &Service, mut body: Value) -> Flow {
+        let has_volumes = service.definition.get("volumes").is_some();
+        body["cluster"] = json!(self.project.cluster);
+        body["serviceName"] = json!(service.family);
+        body["schedulingStrategy"] = if service.replicas.is_some() {
+            "REPLICA"
+        } else {
+            "DAEMON"
+        }
+        .into();
+        body["desiredCount"] = json!(service.replicas);
+        body["enableExecuteCommand"] = true.into();
+        body["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}]);
+        body["healthCheckGracePeriodSeconds"] =
+            if has_volumes { FIRST_GRACE_S } else { GRACE_S }.into();
+        body["deploymentConfiguration"] = percentages(service);
+        // There is nothing to roll back to yet, and Compose keeps restarting a failing container.
+        body["deploymentConfiguration"]["deploymentCircuitBreaker"] = breaker(service.runs_once);
+        self.project.without_breaker.insert(service.family.clone());
+        self.list("create", "service", &service.family);
+        Ok(self.steps.write("ecs:CreateService", body)?)
+    }
+
+    fn update_service(
+        &mut self,
+        service: &Service,
+        found: &state::Service,
+        mut body: Value,
+        is_forced: bool,
+    ) -> Flow {
+        let labels = [
+            ("loadBalancers", "ports and domains"),
+            ("networkConfiguration", "networks"),
+            ("serviceRegistries", "name"),
+        ];
+        let mut details = Vec::from_iter(
+            labels
+                .iter()
+                .filter(|it| body.get(it.0).is_some())
+                .map(|it| format!("{}: changed", it.1)),
+        );
+        if let Some(count) = self
+            .replicas(service, found)
+            .filter(|it| *it != found.spec.desired_count)
+        {
+            details.push(format!("replicas: {} -> {count}", found.spec.desired_count));
+            body["desiredCount"] = count.into();
+        }
+        let earlier = self.earlier(&service.family);
+        let is_reordered = earlier
+            .iter()
+            .any(|it| it.stops_first != service.stops_first)
+            || earlier.is_empty() && body != json!({});
+        if is_reordered
+            && service.replicas.is_some()
+            && service.stops_first != (found.spec.maximum_percent == 100)
+        {
+            details.push("update order: changed".to_owned());
+            body["deploymentConfiguration"] = percentages(service);
+        }
+        // Only a new task replaces the content of a volume, and the last one did not.
+        let is_stale = body["taskDefinition"].is_null()
+            && found.deployments.len() == 1
+            && mounts::sticky_volumes(&service.definition)
+                .any(|it| self.project.work.refilled.contains(&it.0));
+        if is_forced
+            || is_stale
+            || found
+                .primary()
+                .is_some_and(|it| it.rollout == Rollout::Failed)
+        {
+            details.push("the tasks are replaced".to_owned());
+            body["forceNewDeployment"] = true.into();
+        }
+        for (url, _) in domains::routes_to(&self.steps.state, found) {
+            if !self.project.domains.contains_key(&url) {
+                self.drift.push(format!(
+                    "{} is also served at {url}, which the file does not set. That URL is kept.",
+                    service.family
+                ));
+            }
+        }
+        self.keep_reachable(found, &body)?;
+        if body == json!({}) {
+            return Ok(());
+        }
+        body["cluster"] = json!(self.project.cluster);
+        body["service"] = json!(service.family);
+        body["placementConstraints"] = self.pin_to_instance(service, found)?;
+        *self.list("update", "service", &service.family) = details;
+        Ok(self.steps.write("ecs:UpdateService", body)?)
+    }
+
+    /// If the service changes its security groups, lets the shared load balancer into the new groups.
+    fn keep_reachable(&mut self, found: &state::Service, update: &Value) -> Flow {
+        let state = self.steps.cx.state;
+        let groups = Vec::from_iter(
+            items(&update["networkConfiguration"]["awsvpcConfiguration"]["securityGroups"])
+                .iter()
+                .map(|it| text(it).to_owned()),
+        );
+        let revision = found
+            .primary()
+            .filter(|_| !groups.is_empty())
+            .and_then(|it| state.revision(it.id));
+        for target in revision.iter().flat_map(|it| &it.spec.balancing.targets) {
+            if !ingress::urls_of(&self.steps.state, &target.group).is_empty() {
+                let backend = Backend {
+                    service: &found.key,
+                    is_awsvpc: true,
+                    container_port: target.container_port,
+                    health_path: None,
+                    security_groups: &groups,
+                };
+                let balancer = ingress::balancer(&mut self.steps, false)?;
+                backend.admit(&mut self.steps, &balancer)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The desired count that the service is to get, or `None` if it keeps its count.
+    fn replicas(&mut self, service: &Service, found: &state::Service) -> Option<u64> {
+        let of_file = u64::from(service.replicas?);
+        let name = &service.family;
+        let now = found.spec.desired_count;
+        if now == of_file {
+            return None;
+        }
+        let earlier = self.earlier(name);
+        let is_from_file = earlier
+            .iter()
+            .any(|it| it.sets_replicas && it.replicas.map(u64::from) == Some(now));
+        if Record::<Target>::get(
+            &self.steps.state,
+            &format!("service/{}/{name}", self.project.cluster),
+        )
+        .is_some()
+        {
+            self.drift.push(format!("Autoscaling has set the number of replicas of {name} to {now}. That number is kept."));
+            return None;
+        }
+        // As in Compose, `up` starts a service that was stopped or has completed.
+        if is_from_file || now == 0 {
+            return Some(of_file);
+        }
+        if !service.sets_replicas {
+            self.drift.push(format!(
+                "{name} has {now} replicas, and the file sets no number. They are kept."
+            ));
+            return None;
+        }
+        if earlier
+            .iter()
+            .all(|it| it.replicas.map(u64::from) != Some(now))
+            && !earlier.is_empty()
+        {
+            self.drift.push(format!(
+                "{name} was scaled to {now} outside the file. It returns to the file's number."
+            ));
+        }
+        Some(of_file)
+    }
+
+    /// Enables the rollback of failed deployments for each service that now has a deployment to roll back to.
+    pub(super) fn enable_breakers(&mut self) {
+        for family in std::mem::take(&mut self.project.without_breaker) {
+            let Some(found) = self
+                .project
+                .service(self.steps.cx.state, &family)
+                .filter(|it| self.project.has(it))
+            else {
+                continue;
+            };
+            if found.completed.is_none() {
+                self.project.without_breaker.insert(family);
+                continue;
+            }
+            let body = json!({
+                "cluster": self.project.cluster, "service": family,
+                "healthCheckGracePeriodSeconds": (found.spec.grace_ms == FIRST_GRACE_S * 1000).then_some(GRACE_S),
+                "deploymentConfiguration": (!found.spec.breaker.enabled).then(|| json!({"deploymentCircuitBreaker": breaker(true)})),
+            });
+            self.steps.try_unchecked("ecs:UpdateService", &body);
+        }
+    }
+
+    /// The constraint that keeps a service on its instance, if it writes to a host path and has no colocation volume yet.
+    fn pin_to_instance(&mut self, service: &Service, found: &state::Service) -> Flow<Value> {
+        let state = self.steps.cx.state;
+        let running = self
+            .current_definition(service)
+            .map(document)
+            .unwrap_or_default();
+        let volumes = items(&running["volumes"]);
+        let is_pinned = !found.spec.constraints.is_empty()
+            || volumes
+                .iter()
+                .any(|it| text(&it["name"]).ends_with(COLOCATION_SUFFIX));
+        let has_data = service.has_host_data
+            && volumes
+                .iter()
+                .any(|it| it["host"]["sourcePath"].is_string());
+        let instances = |of: &state::Service| {
+            Vec::from_iter(
+                state
+                    .live_tasks_of(&of.key)
+                    .filter(|it| !it.must_stop())
+                    .map(|it| it.instance),
+            )
+        };
+        let Some(instance) = instances(found).pop().filter(|_| has_data && !is_pinned) else {
+            return Ok(Value::Null);
+        };
+        for other in self
+            .specification
+            .services
+            .iter()
+            .filter(|it| it.has_host_data)
+        {
+            if self
+                .project
+                .service(state, &other.family)
+                .into_iter()
+                .flat_map(instances)
+                .any(|it| it != instance)
+            {
+                return Err(invalid(format!("The services {} and {} use paths of different instances, and must run on one instance. Move one service's data to the other instance, and then delete that service.", service.name, other.name)).into());
+            }
+        }
+        let body =
+            json!({"cluster": self.project.cluster, "containerInstances": [instance.to_string()]});
+        let described: Value = self.steps.call("ecs:DescribeContainerInstances", body)?;
+        let id = text(&described["containerInstances"][0]["ec2InstanceId"]);
+        Ok(json!([{"type": "memberOf", "expression": format!("ec2InstanceId == {id}")}]))
+    }
+}
