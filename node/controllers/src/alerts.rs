@@ -109,6 +109,7 @@ impl Controller for Alerts {
         if let Some(items) = observed.attention.or(to.is_empty().then(Vec::new)) {
             let present = items
                 .iter()
+                .filter(|item| !Alert::is_routine(item))
                 .map(Alert::of)
                 .map(|alert| (alert.id(), alert))
                 .collect();

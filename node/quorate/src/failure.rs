@@ -54,6 +54,15 @@ impl Failure {
         }
     }
 
+    /// The failure for a service that does not exist.
+    pub(crate) fn no_service(service: &str, cluster: &str) -> Self {
+        Self::new(
+            Exit::NotFound,
+            format!("there is no service {service} in the cluster {cluster}"),
+        )
+        .next("`quorate service ls` lists the services")
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         self.what.is_empty() && self.source.is_none()
     }

@@ -82,6 +82,11 @@ pub(crate) fn print_over(lines: usize, text: &str) -> Result<(), Failure> {
     }
 }
 
+/// Renders a flag for a table. An unknown value gives an empty cell.
+pub(crate) fn yes_or_no(flag: impl Into<Option<bool>>) -> &'static str {
+    flag.into().map_or("", |it| if it { "yes" } else { "no" })
+}
+
 fn write(text: &str) -> Result<(), Failure> {
     match io::stdout()
         .write_all(text.as_bytes())

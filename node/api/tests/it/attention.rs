@@ -62,7 +62,9 @@ fn the_worst_fact_names_a_services_status() {
     let mut api = with_service(1);
     api.wait(0);
     assert_eq!(api.service_status(), "Deploying");
-    api.skip_ms(31 * 60_000);
+    api.skip_ms(2 * 60_000);
+    assert_eq!(api.attention(), ["service Degraded"]);
+    api.skip_ms(29 * 60_000);
     assert_eq!(api.attention(), ["service Stuck"]);
     api.settle();
     assert_eq!(

@@ -159,7 +159,7 @@ fn reconcile(
         }
     } else {
         scaling.problem = format!(
-            "managed scaling is not applied: the leader's setting scaling-groups has no group {group}"
+            "managed scaling is not applied: the leader's setting scaling-groups has no group {group}. Add the group to scaling-groups in node.toml on every node, and restart the nodes one at a time"
         );
     }
     let is_settled = |machine: &Record<Machine>| {

@@ -182,6 +182,9 @@ fn render(alerts: &Alerts) -> String {
             .iter()
             .map(|range| format!("Allowed for everyone: {range}")),
     );
-    lines.push(format!("Links lead to: {}\n", alerts.public_url));
+    lines.push(format!(
+        "Address in SNS confirmation and unsubscribe links: {}\n",
+        alerts.public_url
+    ));
     lines.join("\n")
 }

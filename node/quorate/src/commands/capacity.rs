@@ -45,7 +45,7 @@ fn provider(provider: &admin::ScalingProvider) -> String {
         .unwrap_or_default();
     let desired = provider.desired_count.unwrap_or(0);
     let head = format!(
-        "{} (group {}) wants {desired} instances{problem}",
+        "{} (group {}), desired instances: {desired}{problem}",
         provider.name,
         provider.group.as_deref().unwrap_or_default()
     );

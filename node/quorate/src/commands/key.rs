@@ -5,6 +5,7 @@ use quorate_responses::admin;
 use serde_json::json;
 
 use super::ClientArgs;
+use crate::escape;
 use crate::failure::Failure;
 use crate::render::{row, show, table, time};
 
@@ -92,7 +93,9 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
                     json!({"userName": user, "requiresUser": access.is_some()}),
                 )
                 .await?;
-            return show(client_args.output, &made, variables);
+            return show(client_args.output, &made, |made| {
+                variables(made) + &connection_hint(&client)
+            });
         }
         KeyCommand::Ls { user } => {
             let listed = client
@@ -133,6 +136,22 @@ fn variables(made: &admin::OneAccessKey) -> String {
         key.user_name,
         key.access_key_id,
         key.secret_access_key.as_deref().unwrap_or_default()
+    )
+}
+
+/// The other settings that the key's owner needs. They are comments, so that `eval` does not redirect a shell that is already set up.
+fn connection_hint(client: &quorate_client::Client) -> String {
+    let endpoint = client.endpoint();
+    let authority = if endpoint.starts_with("https://") {
+        "# Unless the nodes have a publicly trusted certificate, copy ca.pem from the data directory of a node, and set:\n\
+         #   export AWS_CA_BUNDLE=/path/to/ca.pem\n"
+    } else {
+        ""
+    };
+    format!(
+        "# On another computer, also set the address of a node and the region:\n#   export QUORATE_ENDPOINTS={}\n#   export AWS_REGION={}\n{authority}",
+        escape::value(&endpoint),
+        escape::value(client.region())
     )
 }
 

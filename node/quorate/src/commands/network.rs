@@ -47,7 +47,8 @@ pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Re
                 count => Err(Failure::new(
                     Exit::Failed,
                     format!("problems in the task network: {count}"),
-                )),
+                )
+                .next("fix the problems, and run `quorate network check` again")),
             }
         }
         NetworkCommand::Endpoints { service, cluster } => {
@@ -97,6 +98,8 @@ fn problems(network: &admin::Network, round: u64) -> Vec<String> {
                     .as_deref()
                     .unwrap_or("its agent does not support it")
             )]
+        } else if !one.agent_connected {
+            vec!["not checked: its agent is disconnected; check that the machine is on and reaches the nodes".to_owned()]
         } else if let Some(report) = report_of(one, round) {
             report.problems.clone()
         } else {

@@ -128,6 +128,11 @@ pub(super) async fn run(client: &Client, args: OffSiteArgs, output: Format) -> R
     let waits = (is_change || args.now || args.verify) && !args.detach;
     let shown = describe(client, waits).await?;
     let mut text = status_text(&shown);
+    if args.verify && waits && shown.url.is_some() && shown.failure.is_none() {
+        text.push_str(
+            "Verified: all copied files were read back, and any damaged file was sent again.\n",
+        );
+    }
     if args.url.is_some() {
         text.push_str(match args.bucket.access_key {
             Some(_) => "A restore needs the URL, the bucket's key,",

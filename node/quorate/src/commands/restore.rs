@@ -5,7 +5,7 @@ use std::net::{TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_api::keychain::{Keychain, write_secret};
+use quorate_api::keychain::{KeyFileError, Keychain, write_secret};
 use quorate_api::records::Changes;
 use quorate_raft::{About, EngineKind};
 use quorate_server::disaster::{
@@ -22,10 +22,11 @@ use crate::failure::{Exit, Failure};
 use crate::outline::outline;
 use crate::render::{Format, show_text};
 
-const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it keep the tasks that the backup has. They stop the other tasks, except while the copy of a task's sticky volume is in doubt.\n\
-It is on standby until an agent of the old cluster connects, or until you run `quorate backup take-over`. On standby it runs no schedules and sends no alerts.\n";
+const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it keep the tasks that the backup has. They stop newer tasks. A newer task with a sticky volume keeps running until the volume's newest copy is found.\n\
+The new cluster is on standby until an agent of the old cluster connects, or until you run `quorate backup take-over`. On standby it runs no schedules and sends no alerts.\n";
 const DRILL_EFFECTS: &str = "This creates a drill. It only reads destinations, runs no schedules, sends no alerts, and accepts no agent of the original cluster.\n";
-const NEW_AGENTS: &str = "To run the applications on new machines, join each with the line that `quorate token create` prints. Then run: quorate volume recover --all\n";
+const NEW_AGENTS: &str = "To run the applications on new machines, join each with the line that `quorate token create` prints. Then run: quorate volume recover --all\n\
+Until then, `quorate status` still counts the instances and tasks that the backup recorded.\n";
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
@@ -94,11 +95,14 @@ pub(crate) async fn run(args: &RestoreArgs, output: Format) -> Result<(), Failur
     if !copied.missing_images.is_empty() {
         next.insert_str(0, "The missing images cannot be pulled. Push them again, or copy their blobs into the node's blob-dir.\n");
     }
-    show_text(
-        output,
-        &summary,
-        &format!("{}\n{effects}{next}", outline(&summary)),
-    )
+    let saved_at = summary["savedAt"].as_str().unwrap_or("an unknown time");
+    let blobs = summary
+        .get("blobs")
+        .map(|it| outline(&json!({"blobs": it})))
+        .unwrap_or_default();
+    let text =
+        format!("Restored the backup that was saved at {saved_at}.\n{blobs}\n{effects}{next}");
+    show_text(output, &summary, &text)
 }
 
 fn not_restored(exit: Exit) -> Failure {
@@ -240,9 +244,11 @@ async fn set_up(
     key_file: PathBuf,
 ) -> Result<(Restored, Copied, String), Failure> {
     let keychain = Keychain::load(&key_file).map_err(|error| {
-        not_restored(Exit::Config)
-            .because(error)
-            .next("name the original cluster's key file with --key-file")
+        let next = match error {
+            KeyFileError::Mode { .. } => "change the file's mode, and run this command again",
+            _ => "name the original cluster's key file with --key-file",
+        };
+        not_restored(Exit::Config).because(error).next(next)
     })?;
     let backup = read(args, &key_file).await?;
     let about = backup.0.0.clone();
@@ -348,7 +354,7 @@ fn next_steps(
     let nodes = if args.drill {
         ""
     } else {
-        "next: add nodes, with quorate token create --role node\n"
+        "Add more nodes last, when the applications run again: quorate token create --role node\n"
     };
     format!("{settings}\n\nThis machine is node {node}.\n{running}\n{access}{nodes}")
 }

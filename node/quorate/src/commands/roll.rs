@@ -118,10 +118,11 @@ fn has_ended(roll: &admin::Roll) -> bool {
 fn progress(roll: &admin::Roll) -> String {
     let instance = |one: &admin::RollingInstance| {
         let doing = match one.phase.as_str() {
-            "DRAINING" => format!("drains, {} tasks left", one.task_count),
+            "DRAINING" => format!("is draining, tasks left: {}", one.task_count),
             "RUNNING_HOOK" => format!("runs {}", roll.hook),
             "RETURNING" => "is not back yet".to_owned(),
             "RESTORING" => "is active again".to_owned(),
+            "FAILED" => "did not complete its maintenance".to_owned(),
             _ => "is not finished".to_owned(),
         };
         let place = row![one.hostname, one.zone].join(" ");

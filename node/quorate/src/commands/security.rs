@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{row, show, show_text, table, time};
+use crate::render::{row, show, show_text, table, time, yes_or_no};
 use crate::response::Typed;
 
 const NODES_TIMEOUT: Duration = Duration::from_secs(60);
@@ -209,7 +209,11 @@ fn locked_out(security: &admin::Security, nodes: &admin::NodeList) -> String {
         }
     };
     let agent = |it: &admin::InstanceWithoutToken| {
-        row![it.container_instance_arn, it.hostname, it.agent_connected]
+        row![
+            it.container_instance_arn,
+            it.hostname,
+            yes_or_no(it.agent_connected)
+        ]
     };
     let callers = nodes.nodes.iter().flat_map(|node| {
         node.plain_http_callers

@@ -395,7 +395,11 @@ fn backup_advice(config: &Config) -> String {
          To back up everything to another site, run: quorate backup offsite URL\n\
          Every restore needs the key file, {}. Copy it to a safe place away from these machines.\n",
         directory.display(),
-        config.backup_every,
+        format_args!(
+            "{:#}",
+            jiff::SignedDuration::try_from(config.backup_every.duration())
+                .unwrap_or(jiff::SignedDuration::MAX)
+        ),
         config.backup_keep,
         config.key_file().display()
     )

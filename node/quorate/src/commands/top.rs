@@ -9,7 +9,7 @@ use quorate_responses::{admin, ecs};
 use serde_json::json;
 
 use super::ClientArgs;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::render::{Format, print_over, show, table};
 use crate::response::Typed;
 
@@ -51,9 +51,10 @@ pub(crate) async fn run(args: &TopArgs, client_args: &ClientArgs) -> Result<(), 
                 )
                 .await?
                 .typed()?;
-            let service = found.services.pop().ok_or_else(|| {
-                Failure::new(Exit::NotFound, format!("there is no service {name}"))
-            })?;
+            let service = found
+                .services
+                .pop()
+                .ok_or_else(|| Failure::no_service(name, &args.cluster))?;
             Some(service.value.service_name)
         }
         None => None,

@@ -55,7 +55,21 @@ impl Alert {
         }
     }
 
+    /// Whether the item only shows the progress of a normal step, and so raises no alert.
+    #[must_use]
+    pub fn is_routine(item: &Item) -> bool {
+        item.condition.detail == quorate_services_volumes::volumes::off_site::SENDING_FIRST
+    }
+
     fn title(&self) -> String {
+        // The name of a node's item already starts with "node".
+        if self.kind == attention::Kind::Node.as_str() && self.name.starts_with("node ") {
+            return self.name.clone();
+        }
+        self.resource()
+    }
+
+    fn resource(&self) -> String {
         format!(
             "{} {}{}",
             self.kind,
@@ -74,7 +88,7 @@ impl Alert {
             && ["Failing", "Degraded", "Blocked"].contains(&self.status.as_str());
         format!(
             "{} {}",
-            self.title(),
+            self.resource(),
             if is_short { "" } else { &self.status }
         )
     }

@@ -136,11 +136,7 @@ async fn begin(
     let body = json!({"cluster": args.cluster, "services": [args.service]});
     let services: ecs::DescribeServicesResponse = call("DescribeServices", body).await?.typed()?;
     let Some(service) = services.services.first() else {
-        return Err(Failure::new(
-            Exit::NotFound,
-            format!("there is no service {}", args.service),
-        )
-        .next("`quorate service ls` lists the services"));
+        return Err(Failure::no_service(&args.service, &args.cluster));
     };
     let current = json!({"taskDefinition": service.task_definition, "include": ["TAGS"]});
     let current = call("DescribeTaskDefinition", current).await?;

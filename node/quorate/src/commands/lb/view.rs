@@ -5,7 +5,7 @@ use quorate_responses::{WithJson, admin, elbv2};
 
 use super::Described;
 use crate::escape;
-use crate::render::{row, table};
+use crate::render::{row, table, yes_or_no};
 
 pub(super) fn balancers(balancers: &[WithJson<elbv2::LoadBalancer>]) -> String {
     let rows = balancers.iter().map(|it| {
@@ -73,7 +73,7 @@ pub(super) fn settings(answer: &admin::LoadBalancing) -> String {
             it.instance_id,
             it.hostname,
             it.address,
-            it.agent_connected,
+            yes_or_no(it.agent_connected),
             it.checks_targets
         ]
     });

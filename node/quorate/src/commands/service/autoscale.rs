@@ -53,12 +53,10 @@ pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, 
         )
         .await?
         .typed()?;
-    let service = found.services.first().ok_or_else(|| {
-        Failure::new(
-            Exit::NotFound,
-            format!("there is no service {}", args.service),
-        )
-    })?;
+    let service = found
+        .services
+        .first()
+        .ok_or_else(|| Failure::no_service(&args.service, &args.cluster))?;
     let id = format!(
         "service/{}/{}",
         short(&service.cluster_arn),

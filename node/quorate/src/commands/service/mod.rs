@@ -74,6 +74,12 @@ pub(crate) struct CreateArgs {
     /// Run one task on every eligible instance, instead of a desired count
     #[arg(long, conflicts_with = "desired_count")]
     daemon: bool,
+    /// Subnet of the tasks, which the network mode awsvpc requires (repeatable)
+    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    subnet: Vec<String>,
+    /// Security group of awsvpc tasks (repeatable) [default: the VPC's default group]
+    #[arg(long, value_name = "ID", requires = "subnet")]
+    security_group: Vec<String>,
     #[command(flatten)]
     wanted: ServiceArgs,
     #[command(flatten)]
@@ -139,7 +145,7 @@ pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Re
         } => {
             let body = json!({"cluster": cluster, "service": service, "force": force});
             let deleted = client.call("DeleteService", body).await;
-            let answer = deleted.map_err(|error| explained(error, &service))?;
+            let answer = deleted.map_err(|error| explained_in(error, &service, &cluster))?;
             show_one(client_args.output, answer.typed()?)
         }
     }
@@ -154,6 +160,13 @@ async fn create(args: &CreateArgs, client: &Client) -> Result<Value, Failure> {
     if args.daemon {
         body.insert("schedulingStrategy".into(), json!("DAEMON"));
         body.remove("desiredCount");
+    }
+    if !args.subnet.is_empty() {
+        let network = json!({"subnets": args.subnet, "securityGroups": args.security_group});
+        body.insert(
+            "networkConfiguration".into(),
+            json!({"awsvpcConfiguration": network}),
+        );
     }
     complete(&body)?;
     body.insert("clientToken".into(), json!(client_token()));
@@ -206,9 +219,10 @@ async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
         return Err(failure.next("quorate service update SERVICE ..."));
     }
     let service = named(&body, "service");
+    let cluster = named(&body, "cluster");
     let body = Value::Object(body);
     let updated = client.call("UpdateService", body).await;
-    updated.map_err(|error| explained(error, &service))
+    updated.map_err(|error| explained_in(error, &service, &cluster))
 }
 
 /// Prints the service after a change. With `--wait`, first waits until the service is stable.
@@ -299,6 +313,16 @@ async fn protected(
     Ok(protected)
 }
 
+/// Converts an API error about a service that should exist in `cluster`.
+fn explained_in(error: ClientError, service: &str, cluster: &str) -> Failure {
+    match &error {
+        ClientError::Exception { code, .. } if code == "ServiceNotFoundException" => {
+            Failure::no_service(service, cluster)
+        }
+        _ => explained(error, service),
+    }
+}
+
 /// Converts an API error into a failure, with a hint for the common cases.
 fn explained(error: ClientError, service: &str) -> Failure {
     let next = match &error {
@@ -312,6 +336,9 @@ fn explained(error: ClientError, service: &str) -> Failure {
         }
         ClientError::Exception { message, .. } if message.contains("TaskDefinition not found") => {
             "`aws ecs list-task-definitions` lists the task definitions".to_owned()
+        }
+        ClientError::Exception { message, .. } if message.contains("Configuration must be provided") => {
+            "give `service create` --subnet ID, or put networkConfiguration in --file; `aws ec2 describe-subnets` lists the subnets".to_owned()
         }
         ClientError::Exception { code, .. } if code == "ServiceNotActiveException" => {
             format!("the service was deleted: `quorate service create {service}` creates it again")

@@ -249,12 +249,16 @@ pub(super) fn progress(job: &VolumeJob) -> String {
     } else {
         String::new()
     };
-    let words = format!(
-        "{} {}: {}",
-        job.kind,
-        job.id,
-        job.phase.as_ref().unwrap_or(&job.status)
-    );
+    let phase = match job.phase.as_ref().unwrap_or(&job.status).as_str() {
+        "LOADING" => "writing the new copy",
+        "STOPPING" if job.kind == "RESTORE" => "making sure that no task uses the target volume",
+        "STOPPING" => "stopping the tasks",
+        "STARTING" => "switching to the new copy",
+        "RETURNING" => "switching back to the old copy",
+        "PRUNING" => "deleting backup data that is no longer needed",
+        other => other,
+    };
+    let words = format!("{} {}: {phase}", job.kind, job.id);
     words.to_lowercase().replace('_', " ") + &read
 }
 

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::id_prefix::Kind;
-use crate::render::{row, short, show, table, time};
+use crate::render::{row, short, show, table, time, yes_or_no};
 
 /// The subcommands for sticky volumes.
 #[derive(Debug, Subcommand)]
@@ -207,7 +207,7 @@ fn copies_table(answer: &admin::VolumeList) -> String {
             short(&at.container_instance_arn),
             at.hostname,
             at.instance_status,
-            at.agent_connected,
+            yes_or_no(at.agent_connected),
             copy.docker_volume,
             copy.size_bytes.map(size),
             time(copy.last_used_at),

@@ -105,7 +105,24 @@ pub fn record_check(
 /// The first problem that a check of the last ten minutes found on an instance.
 pub(crate) fn problem_of(state: &State, instance: InstanceId) -> Option<String> {
     let report = Record::<Report>::get(state, &instance.to_string())?;
-    report.data.problems.into_iter().next()
+    current_problems(state, &report).next().cloned()
+}
+
+/// Omits the problems that name a peer which has been disconnected at any time since the check began.
+/// The silence of such a peer says nothing about a firewall.
+fn current_problems<'a>(
+    state: &'a State,
+    report: &'a Record<Report>,
+) -> impl Iterator<Item = &'a String> {
+    report.data.problems.iter().filter(move |problem| {
+        !problem
+            .split([' ', ',', ';', ':'])
+            .filter_map(|word| state.instance(&word.parse().ok()?))
+            .any(|peer| {
+                !peer.connected
+                    || Some(peer.connection_changed_at.plus_ms(KEPT_MS)) > report.expires_at
+            })
+    })
 }
 
 pub(super) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Network, Exception> {
@@ -143,12 +160,11 @@ pub(super) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Network
 
 fn render_instance(cx: &Context<'_>, instance: &Instance) -> admin::NetworkInstance {
     let (id, network) = (instance.id.to_string(), instance.enabled_network());
-    let check =
-        Record::<Report>::get(cx.state, &id).map(|Record { data, .. }| admin::NetworkReport {
-            round: data.round,
-            peers_probed: data.peers_probed,
-            problems: data.problems,
-        });
+    let check = Record::<Report>::get(cx.state, &id).map(|report| admin::NetworkReport {
+        round: report.data.round,
+        peers_probed: report.data.peers_probed,
+        problems: current_problems(cx.state, &report).cloned().collect(),
+    });
     admin::NetworkInstance {
         instance_id: id,
         cluster_name: instance.cluster.to_string(),

@@ -123,7 +123,9 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
     } else if let Some(problem) = crate::admin::network_problem(cx.state, instance.id) {
         Condition::warning(
             "Degraded",
-            format!("The last `quorate network check` found: {problem}"),
+            format!(
+                "The last `quorate network check` found a problem. Fix it, and run the check again: {problem}"
+            ),
         )
     } else if instance.attributes.contains_key(INGRESS_REFUSED)
         && instance.attribute(INGRESS_ATTRIBUTE).is_none()
@@ -149,29 +151,49 @@ fn arguments(instance: &Instance) -> String {
     }
 }
 
+/// Says how to get the sticky volumes of a lost instance back. Returns `None` if the instance holds no volume.
+pub(super) fn recovery_advice(instance: &Instance) -> Option<String> {
+    let first = instance.sticky_volumes.keys().next()?;
+    let cluster = match instance.cluster.as_str() {
+        "default" => String::new(),
+        cluster => format!(" --cluster {cluster}"),
+    };
+    let names = Vec::from_iter(instance.sticky_volumes.keys().map(String::as_str));
+    Some(format!(
+        " If the machine is gone for good, switch it off and restore each of its volumes from a backup, starting with: \
+         quorate volume recover {first}{cluster}. Its volumes: {}.",
+        names.join(", ")
+    ))
+}
+
 fn lost(cx: &Context<'_>, instance: &Instance) -> String {
     let tasks = cx.state.live_tasks_on(&instance.id);
     let lost: Vec<_> = tasks.filter(|task| task.lost_at.is_some()).collect();
-    let volumes: Option<Vec<_>> = lost
-        .iter()
-        .map(|task| cx.state.sticky_volumes_of(task).first())
-        .collect();
-    let step = match volumes.as_deref() {
-        Some([]) => {
-            return format!(
+    let recovery = recovery_advice(instance);
+    if lost.is_empty() {
+        return recovery.unwrap_or_else(|| {
+            format!(
                 " If the machine is gone for good: quorate instance remove {}",
                 arguments(instance)
-            );
-        }
-        // `quorate instance give-up` does not release tasks that have a sticky volume, so suggest another step.
-        Some([volume, ..]) => format!(
-            "switch it off. To restore a backup: quorate volume recover {volume}. For other copies: quorate volume ls"
-        ),
-        None => format!("quorate instance give-up {}", arguments(instance)),
+            )
+        });
+    }
+    // `quorate instance give-up` does not release tasks that have a sticky volume.
+    let step = if lost
+        .iter()
+        .any(|task| cx.state.sticky_volumes_of(task).is_empty())
+    {
+        format!(
+            "If the machine is gone: quorate instance give-up {}",
+            arguments(instance)
+        )
+    } else {
+        "For other copies of the volumes: quorate volume ls".to_owned()
     };
     format!(
-        " Tasks that may still run there: {}. If the machine is gone: {step}",
-        lost.len()
+        " Tasks that may still run there: {}.{} {step}",
+        lost.len(),
+        recovery.unwrap_or_default()
     )
 }
 

@@ -10,6 +10,8 @@ use super::{Condition, Item, Kind, Severity, span};
 
 /// A deployment or a task start that takes longer than this is reported as stuck.
 const STUCK_AFTER_MS: u64 = 30 * 60 * 1000;
+/// A service without a running task is down, so a slow start is reported much sooner.
+const DOWN_AFTER_MS: u64 = 60 * 1000;
 /// A service is in a crash loop if the failures within the window reach this number and exceed its desired count.
 const CRASHES_MIN: u64 = 3;
 const CRASH_WINDOW_MS: u64 = 10 * 60 * 1000;
@@ -71,10 +73,22 @@ pub(crate) fn condition(cx: &Context<'_>, service: &Service) -> Condition {
         };
     }
     if let Some(obstacle) = obstacle(service).filter(|_| is_deploying || running < desired) {
-        return Condition::problem("Blocked", format!("{counts} {obstacle}"));
+        let advice = cx
+            .state
+            .instances_in(&service.key.cluster)
+            .filter(|it| !it.connected && obstacle.contains(&format!("{}), which holds", it.id)))
+            .find_map(super::instances::recovery_advice)
+            .unwrap_or_default();
+        return Condition::problem("Blocked", format!("{counts} {obstacle}{advice}"));
     }
     if let Some(halt) = halt(cx, service, primary.filter(|_| is_deploying), pending) {
         return halt;
+    }
+    if running == 0
+        && desired > 0
+        && let Some(start) = slow_start(cx, service, DOWN_AFTER_MS)
+    {
+        return Condition::warning("Degraded", format!("{counts} {start}"));
     }
     match primary {
         _ if is_deploying => Condition::fine("Deploying"),
@@ -250,18 +264,23 @@ fn halt(
             format!("The deployment began {age} ago."),
         ));
     }
-    let tasks = (pending > 0).then(|| cx.state.live_tasks_of(&service.key));
-    let mut starting = tasks
-        .into_iter()
-        .flatten()
-        .filter(|task| task.last < TaskStatus::Running && task.lost_at.is_none());
-    starting.find_map(|task| {
-        let detail = format!(
-            "Task {} on {} has been starting for {}.",
-            task.id,
-            task.instance,
-            overdue(task.created_at)?
-        );
-        Some(Condition::problem("Stuck", detail))
-    })
+    if pending == 0 {
+        return None;
+    }
+    slow_start(cx, service, STUCK_AFTER_MS).map(|detail| Condition::problem("Stuck", detail))
+}
+
+/// Describes a task of the service that has been starting for longer than `limit_ms`.
+fn slow_start(cx: &Context<'_>, service: &Service, limit_ms: u64) -> Option<String> {
+    let task = cx.state.live_tasks_of(&service.key).find(|task| {
+        task.last < TaskStatus::Running
+            && task.lost_at.is_none()
+            && cx.now.since_ms(task.created_at) > limit_ms
+    })?;
+    Some(format!(
+        "Task {} on {} has been starting for {}. Check that the machine can pull the task's images.",
+        task.id,
+        task.instance,
+        span(cx.now.since_ms(task.created_at))
+    ))
 }

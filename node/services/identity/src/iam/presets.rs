@@ -63,7 +63,7 @@ pub fn create_user(
             return Ok(response);
         }
         return Err(Exception::invalid_parameter(format!(
-            "The user {} exists with other rights. Choose another name.",
+            "The user {} exists with other rights. Choose another name, or change the user's policies with `aws iam`. To add a key with the user's current rights, omit --read-only, --deployer and --cluster.",
             user.name
         )));
     }

@@ -28,6 +28,8 @@ use super::users::Users;
 /// The name of the off-site destination, and the id of the settings row.
 pub const DESTINATION: &str = "off-site";
 const RETRY_MS: u64 = 300_000;
+/// The detail of the condition that follows every restore. It raises no alert.
+pub const SENDING_FIRST: &str = "The first off-site backup since the restore is still being sent.";
 const SCHEDULE_MAX: usize = 256;
 const KEEP_DAILY_MAX: usize = 366;
 
@@ -190,10 +192,14 @@ impl OffSite {
         }
         let last = self.complete_at.or(self.requested_at)?;
         if last < identity(state).at {
-            return Some(Condition::problem(
-                "Incomplete",
-                "The first off-site backup since the restore is still being sent.",
-            ));
+            let taken_over_at =
+                quorate_core::restoration::Restoration::of(state).and_then(|it| it.taken_over_at);
+            let detail = if now.since_ms(taken_over_at.unwrap_or(identity(state).at)) > OVERDUE_MS {
+                "The first off-site backup since the restore is overdue. See: quorate backup offsite"
+            } else {
+                SENDING_FIRST
+            };
+            return Some(Condition::problem("Incomplete", detail));
         }
         let is_overdue =
             next_time(&self.schedule, last).is_none_or(|due| now.since_ms(due) > OVERDUE_MS);
@@ -492,7 +498,7 @@ pub fn summary(cx: &Context<'_>) -> String {
         None => "There is no off-site backup. To survive the loss of all machines, run: quorate backup offsite URL".to_owned(),
         Some((None, _)) => "No off-site backup is complete yet.".to_owned(),
         Some((Some(at), None)) => format!("The newest complete off-site backup is {} old.", age(at)),
-        Some((Some(at), Some(volumes_at))) => format!("The newest complete off-site backup is {} old. Its volume data is up to {} old.", age(at), age(volumes_at)),
+        Some((Some(at), Some(volumes_at))) => format!("The newest complete off-site backup is {} old. The oldest volume backup in it was made {} ago.", age(at), age(volumes_at)),
     }
 }
 
