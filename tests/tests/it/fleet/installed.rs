@@ -1,5 +1,7 @@
 //! The package on three fresh machines, as the installation page has it; then a roll under load, an upgrade and a removal.
 
+mod teams;
+
 use std::fs;
 use std::path::Path;
 
