@@ -104,3 +104,8 @@ check_rows() {
 wait_until_off_site() {
     while ./quorate volume backups shop_data --output json | grep '"offSite": *false'; do sleep 1; done
 }
+
+# Runs a `quorate` command in the drill on the spare machine.
+drill() {
+    ssh root@10.0.0.9 ". /var/lib/quorate/server/first-access-key && quorate $*"
+}
