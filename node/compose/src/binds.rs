@@ -41,8 +41,18 @@ pub(super) fn is_empty(path: &Path) -> bool {
     path.read_dir().map_or_else(
         |error| error.kind() == std::io::ErrorKind::NotFound,
         // These files only make Git keep a directory whose content it ignores.
-        |mut all| all.all(|it| it.is_ok_and(|it| matches!(it.file_name().to_str(), Some(".gitkeep" | ".keep" | ".gitignore")))),
-) }
+        |mut all| {
+            all.all(|it| {
+                it.is_ok_and(|it| {
+                    matches!(
+                        it.file_name().to_str(),
+                        Some(".gitkeep" | ".keep" | ".gitignore")
+                    )
+                })
+            })
+        },
+    )
+}
 
 fn has_content(path: &Path) -> bool {
     path.exists() && path.read_dir().map_or(true, |mut all| all.next().is_some())

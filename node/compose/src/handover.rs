@@ -18,6 +18,8 @@ pub struct Engine {
     pub volumes: Vec<Value>,
     /// Whether every instance of the cluster is on this machine.
     pub runs_all_tasks: bool,
+    /// If the cluster has volumes of the project and runs none of its services: when it last changed the project, in seconds since the epoch.
+    pub stopped_at: Option<f64>,
 }
 
 /// A directory that cannot be read from here is assumed to have data.
@@ -92,6 +94,15 @@ impl Project {
         for container in engine.containers.iter().filter(|it| !is_task(it)) {
             if container["State"]["Running"] == true {
                 risks.push(format!("services: Docker Compose still runs the container {}, which may write to the project's data; run `docker compose stop` first", text(container, "/Name").trim_start_matches('/')));
+            }
+            let started = text(container, "/State/StartedAt")
+                .parse::<jiff::Timestamp>()
+                .ok();
+            if started
+                .zip(engine.stopped_at)
+                .is_some_and(|(started, at)| started.as_second() > at as i64)
+            {
+                risks.push("volumes: Docker Compose has run this project since `quorate down`, so the cluster's volumes may have older data; to move the newer data in, delete those volumes first".to_owned());
             }
             let service = text(container, "/Config/Labels/com.docker.compose.service");
             for mount in list(container, "/Mounts")

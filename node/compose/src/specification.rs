@@ -18,12 +18,27 @@ pub const CONTENT_BYTES_MAX: u64 = 256 << 20;
 /// A directory with more entries cannot be uploaded, so the other entries are not looked at.
 const ENTRIES_MAX: usize = 1_000_000;
 
-/// Hashes names, contents and whether files are executable. Owners, other modes and `.git` differ between checkouts.
-fn fingerprint(path: &Path, mount_points: &BTreeSet<PathBuf>) -> io::Result<String> {
+/// Returns [`Directory::fingerprint`] and [`Directory::permissions`]. The fingerprint leaves out what differs between checkouts:
+/// owners, `.git`, and all modes except whether a file is executable.
+fn hashes(path: &Path, seed: Option<&Seed>) -> io::Result<[String; 2]> {
+    let finish = |it: Sha256| hex::encode(&it.finalize()[..16]);
+    let owner_and_mode =
+        |it: &std::fs::Metadata| format!("{} {} {}\0", it.uid(), it.gid(), it.mode());
+    let mut permissions = Sha256::new();
+    permissions.update(
+        path.metadata()
+            .as_ref()
+            .map(owner_and_mode)
+            .unwrap_or_default(),
+    );
     let mut hasher = Sha256::new();
-    if binds::is_empty(path) {
-        return Ok(hex::encode(&hasher.finalize()[..16]));
+    if let Some(copy) = seed.filter(|it| !it.is_data) {
+        hasher.update(format!("{:?} {:?}", copy.mount_points, copy.mounted_files));
     }
+    if binds::is_empty(path) {
+        return Ok([hasher, permissions].map(finish));
+    }
+    let mount_points = seed.map(|it| it.mount_points.clone()).unwrap_or_default();
     let root = path.canonicalize()?;
     let name = |path: &Path| path.strip_prefix(&root).unwrap_or(path).to_owned();
     let entries = WalkDir::new(&root)
@@ -42,6 +57,7 @@ fn fingerprint(path: &Path, mount_points: &BTreeSet<PathBuf>) -> io::Result<Stri
     let mut piece = vec![0; 1 << 16];
     for (metadata, path) in entries {
         let name = name(&path);
+        permissions.update(owner_and_mode(&metadata));
         if metadata.is_dir() {
             hasher.update(format!("{}\0directory\0", name.display()));
         } else if metadata.is_symlink() {
@@ -67,7 +83,7 @@ fn fingerprint(path: &Path, mount_points: &BTreeSet<PathBuf>) -> io::Result<Stri
             }
         }
     }
-    Ok(hex::encode(&hasher.finalize()[..16]))
+    Ok([hasher, permissions].map(finish))
 }
 
 /// Reduces a Git URL to `HOST/PATH`, without the credentials that the URL may contain.
@@ -153,16 +169,42 @@ pub(super) fn origin(directory: &Path, files: &BTreeSet<PathBuf>) -> Origin {
 }
 
 impl Project {
+    /// Whether the deployed project of this name seems to be another application than these files describe.
+    pub fn is_other_application(
+        &self,
+        machine: &str,
+        deployed: &quorate_responses::project::Project,
+    ) -> bool {
+        let own = Origin {
+            machine: machine.to_owned(),
+            ..self.origin.clone()
+        };
+        let origins = || deployed.versions.iter().map(|it| &it.origin);
+        let is_known = |it: &Origin| {
+            it.is_same_checkout(&own)
+                || !own.repository.is_empty() && it.repository == own.repository
+        };
+        let has = |family: &String| {
+            self.disabled.contains(family) || self.services.iter().any(|it| it.family == *family)
+        };
+        !origins().any(is_known)
+            && origins().any(|it| {
+                it.is_other_repository(&own) || !deployed.services.iter().all(|it| has(&it.family))
+            })
+    }
+
     /// The specification, with images and secrets under their names in the file. This reads the mounted directories.
     pub fn specification(&self, machine: &str) -> Specification {
-        let none = BTreeSet::new();
-        let directory = |path: &Path, seed: Option<&Seed>| Directory {
-            path: relative(path, Path::new(&self.origin.directory)),
-            is_empty: binds::is_empty(path),
-            fingerprint: fingerprint(path, seed.map_or(&none, |it| &it.mount_points))
-                .unwrap_or_default(),
-            has_seed: seed.is_some(),
-            image: None,
+        let directory = |path: &Path, seed: Option<&Seed>| {
+            let [fingerprint, permissions] = hashes(path, seed).unwrap_or_default();
+            Directory {
+                path: relative(path, Path::new(&self.origin.directory)),
+                is_empty: binds::is_empty(path),
+                fingerprint,
+                permissions,
+                has_seed: seed.is_some(),
+                image: None,
+            }
         };
         let seeded = self
             .seeds

@@ -468,6 +468,7 @@ fn data_that_compose_keeps_under_another_name_is_a_risk() {
             "Mounts": [{"Type": "volume", "Name": "0f", "Destination": "/anonymous"}],
         })],
         volumes: vec![json!({"Name": "my_shop_data"})],
+        stopped_at: None,
         runs_all_tasks: true,
     };
     assert_eq!(project.handover_risks(&new, &engine).len(), 2);

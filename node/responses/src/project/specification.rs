@@ -120,6 +120,8 @@ requests! {
         pub is_empty: bool,
         /// A hash of the names and contents, which is equal in two checkouts. Empty if the path cannot be read.
         pub fingerprint: String,
+        /// A hash of the owners and modes, which usually differ between checkouts.
+        pub permissions: String,
         /// Whether there is anything to upload. An empty directory is uploaded if its owner or mode matters.
         pub has_seed: bool,
         /// The uploaded content, as `REGISTRY/REPOSITORY@DIGEST`. `None` if it is not uploaded.
@@ -171,10 +173,19 @@ impl Port {
 }
 
 impl Origin {
+    /// Whether both origins have a Git remote, and the remotes differ.
+    pub fn is_other_repository(&self, other: &Self) -> bool {
+        !self.repository.is_empty()
+            && !other.repository.is_empty()
+            && self.repository != other.repository
+    }
+
     /// Whether both origins are the same directory of the same machine.
     pub fn is_same_checkout(&self, other: &Self) -> bool {
         let is_renamed = !self.directory_id.is_empty() && self.directory_id == other.directory_id;
-        self.machine == other.machine && (self.directory == other.directory || is_renamed)
+        !self.is_other_repository(other)
+            && self.machine == other.machine
+            && (self.directory == other.directory || is_renamed)
     }
 }
 

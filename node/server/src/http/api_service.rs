@@ -373,12 +373,8 @@ impl ApiService {
             deadline,
         };
         let mut answer = self.handle(call, request_id).await;
-        if answer.status == 200
-            && matches!(
-                decoded.operation,
-                "ExecuteCommand" | "ExecuteCommandAsUser" | "ForwardPort"
-            )
-        {
+        let sessions = ["ExecuteCommand", "ExecuteCommandAsUser", "ForwardPort"];
+        if answer.status == 200 && sessions.contains(&decoded.operation) {
             answer.body = data_channel::complete_url(&answer.body, parts, origin(parts).is_tls);
         }
         if answer.status == 200 && service.name() == "ecr" {

@@ -204,6 +204,30 @@ fn a_team_runs_its_project_and_another_team_cannot_touch_it() {
 }
 
 #[test]
+fn a_domain_stays_with_the_old_tasks_when_a_change_of_its_port_fails() {
+    let mut site = Site::new();
+    site.apply(&up("/shop", &[with_domain("http://shop.example")]));
+    let rules = |site: &Site| {
+        Vec::from_iter(
+            site.api
+                .state
+                .table()
+                .resources("elasticloadbalancing:listener-rule", "")
+                .cloned(),
+        )
+    };
+    let before = rules(&site);
+    let edited = with_domain("http://shop.example")
+        .to_string()
+        .replace(":80", ":81")
+        .replace("web:1", "broken");
+    site.submit(&up("/shop", &[serde_json::from_str(&edited).unwrap()]));
+    site.settle();
+    assert!(site.project().versions[0].reason.contains("rolled back"));
+    assert_eq!(rules(&site), before);
+}
+
+#[test]
 fn the_controller_has_only_the_submitters_permissions() {
     let mut site = Site::new();
     let administrator = site.api.caller.clone();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_client::Client;
 use quorate_compose::Project;
 use quorate_compose::handover::Engine;
+use quorate_responses::project::{self, Plan};
 use serde_json::{Value, json};
 
 use crate::commands::logs::warn;
@@ -60,16 +61,44 @@ async fn runs_all_tasks(client: &Client, cluster: &str) -> bool {
         || !found.is_empty() && found.iter().all(|it| it["value"] == machine_name())
 }
 
-pub(super) async fn read(client: &Client, cluster: &str, project: &Project) -> Engine {
+/// Asks the engine only if the plan starts to use some data, because Compose may well run a copy of a project for development.
+pub(super) async fn risks(
+    client: &Client,
+    project: &Project,
+    deployed: &project::Project,
+    plan: &Plan,
+) -> Vec<String> {
+    let is_deployed = |family: &str| {
+        deployed
+            .services
+            .iter()
+            .any(|it| it.family == family && it.task_definition.is_some())
+    };
+    let is_resumed = deployed.services.is_empty() && !deployed.volumes.is_empty();
+    if plan.new_volumes.is_empty()
+        && !is_resumed
+        && project
+            .services
+            .iter()
+            .all(|it| !it.has_host_data || is_deployed(&it.family))
+    {
+        return Vec::new();
+    }
     let filter = format!(
         "--filter=label=com.docker.compose.project={}",
         project.written_name
     );
     let ids = docker(&["ps", "--all", "--quiet", &filter]).await;
     let volumes = inspect("volume", project.docker_volumes().collect()).await;
-    Engine {
+    let engine = Engine {
         containers: inspect("container", ids.split_whitespace().collect()).await,
-        runs_all_tasks: !volumes.is_empty() && runs_all_tasks(client, cluster).await,
+        runs_all_tasks: !volumes.is_empty() && runs_all_tasks(client, &plan.cluster).await,
+        stopped_at: deployed
+            .versions
+            .first()
+            .filter(|_| is_resumed)
+            .map(|it| it.submitted_at),
         volumes,
-    }
+    };
+    project.handover_risks(&plan.new_volumes, &engine)
 }

@@ -64,6 +64,27 @@ impl ProjectArgs {
         Ok(project)
     }
 
+    /// Fails if only the directory's name links these files to the deployed project. A name given with -p is taken as meant.
+    pub(super) async fn check_origin(&self, client: &Client, first: Option<PathBuf>) -> Result<()> {
+        if self.project_name.is_some() {
+            return Ok(());
+        }
+        let Ok(own) = self.sources(first)?.translate(&Default::default()) else {
+            return Ok(());
+        };
+        let deployed = describe(client, &own.name).await?.unwrap_or_default();
+        let mut origins = deployed
+            .versions
+            .iter()
+            .map(|it| &it.origin)
+            .filter(|it| !it.directory.is_empty());
+        match origins.next().filter(|_| own.is_other_application(&super::engine::machine_name(), &deployed)) {
+            Some(origin) => Err(invalid(format!("nothing was changed: the project {} was deployed from {origin}, and this directory seems to hold another application", deployed.written_name))
+                .next(format!("if you mean that project, add -p {}", deployed.written_name))),
+            None => Ok(()),
+        }
+    }
+
     pub(super) async fn deployed(&self, client: &Client) -> Result<Project> {
         let named = self.named(None)?;
         // A directory whose name differs only in its spelling holds another project.

@@ -228,12 +228,9 @@ pub(super) async fn run(args: &UpArgs, client_args: &ClientArgs) -> Result<()> {
     notes
         .risks
         .extend(images.risks.into_iter().chain(plan.risks.clone()));
-    if !plan.new_volumes.is_empty() {
-        let engine = engine::read(&client, &plan.cluster, project).await;
-        notes
-            .risks
-            .extend(project.handover_risks(&plan.new_volumes, &engine));
-    }
+    notes
+        .risks
+        .extend(engine::risks(&client, project, &deployed, &plan).await);
     args.check(&notes)?;
     let mut preview = Preview { notes, plan };
     let own = [images.changes, uploads.plan(&preview.plan.uploads)?].concat();

@@ -86,6 +86,9 @@ pub(super) async fn down(args: &DownArgs, client_args: &ClientArgs) -> Result<()
     }
     let named = args.project.named(args.file.clone())?;
     let client = client_args.access.client()?;
+    args.project
+        .check_origin(&client, args.file.clone())
+        .await?;
     let mut submission = Submission {
         name: named.name,
         written_name: named.written_name,

@@ -81,7 +81,9 @@ impl Kind {
         Self::Record,
         Self::Image,
         Self::Volume,
-        Self::Notification, Self::Project];
+        Self::Notification,
+        Self::Project,
+    ];
 
     /// Its name in responses and in the metric's label.
     #[must_use]
@@ -100,7 +102,8 @@ impl Kind {
             Self::Record => "record",
             Self::Image => "image",
             Self::Volume => "volume",
-            Self::Notification => "notification", Self::Project => "project",
+            Self::Notification => "notification",
+            Self::Project => "project",
         }
     }
 
@@ -116,7 +119,8 @@ impl Kind {
             Self::Certificate => ("acm", "ListCertificates"),
             Self::Image => ("ecr", "DescribeRepositories"),
             Self::Volume => ("quorate", "ListVolumes"),
-            Self::Notification => ("quorate", "DescribeAlerts"), Self::Project => ("quorate", "DescribeProjects"),
+            Self::Notification => ("quorate", "DescribeAlerts"),
+            Self::Project => ("quorate", "DescribeProjects"),
             Self::Policy => ("iam", "ListPolicies"),
         }
     }
@@ -194,10 +198,12 @@ pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> 
     items.extend(volumes::items(cx));
     items.extend(backups::items(cx));
     items.extend(notifications::items(cx));
-    items.extend(Record::<projects::Project>::list(cx.state, "").filter_map(|it| {
-        let item = Item::new(Kind::Project, it.id(), projects::problem(cx, &it.data)?);
-        Some(item.in_cluster(&it.data.cluster))
-    }));
+    items.extend(
+        Record::<projects::Project>::list(cx.state, "").filter_map(|it| {
+            let item = Item::new(Kind::Project, it.id(), projects::problem(cx, &it.data)?);
+            Some(item.in_cluster(&it.data.cluster))
+        }),
+    );
     items.sort_by_cached_key(|it| {
         (
             std::cmp::Reverse(it.condition.severity),

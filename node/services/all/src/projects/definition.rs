@@ -2,23 +2,30 @@
 //!
 //! Revisions are compared by content. A tag proves nothing, because whoever registers a revision chooses its tags.
 
+use std::collections::BTreeMap;
+
 use quorate_aws::exception::Exception;
 use quorate_core::Command;
 use quorate_core::ids::{DefinitionId, Family};
 use quorate_core::state::{DefinitionStatus, TaskDefinition};
 use quorate_resources::extensions::SEED_LABEL;
-use quorate_responses::project::{PROJECT_TAG, Service, Specification};
+use quorate_responses::project::{Directory, PROJECT_TAG, Service};
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::json::{items, text};
 use quorate_services_base::ownership;
 use quorate_services_ecs::ecs::definitions;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use super::directories::digest;
 use super::merge::{self, Members, Path, members};
+use super::mounts::sticky_volumes;
 use super::pass::{Flow, Pass};
 use super::{invalid, tag};
 use crate::steps::parse;
+
+/// The CLIs of earlier releases deploy a service again unless this tag of its newest revision matches their file.
+const HASH_TAG: &str = "quorate:compose-hash";
 
 pub(super) fn document(definition: &TaskDefinition) -> Value {
     definition.document.object().into()
@@ -38,7 +45,7 @@ fn normalized(cx: &Context<'_>, definition: &Value) -> Result<Value, Exception> 
 
 /// Labels each volume with its seed. A volume without a new seed keeps the label that it has in `running`, so that the service is
 /// not deployed just because its seed is no longer needed.
-fn set_seeds(definition: &mut Value, specification: &Specification, running: &Value) {
+fn set_seeds(definition: &mut Value, directories: &BTreeMap<String, Directory>, running: &Value) {
     for volume in definition
         .get_mut("volumes")
         .and_then(Value::as_array_mut)
@@ -50,8 +57,7 @@ fn set_seeds(definition: &mut Value, specification: &Specification, running: &Va
             .find(|it| it["name"] == volume["name"]);
         let old =
             before.and_then(|it| it["dockerVolumeConfiguration"]["labels"][SEED_LABEL].as_str());
-        let new = specification
-            .directories
+        let new = directories
             .get(text(&volume["name"]))
             .and_then(|it| it.image.as_deref());
         let is_shared = volume["dockerVolumeConfiguration"]["scope"] == "shared";
@@ -98,6 +104,25 @@ impl<'a> Pass<'a> {
         }
     }
 
+    /// The last revision that `up` registered for a service, for a project without an applied version. A forged tag can only
+    /// change which members of the running definition are kept.
+    fn last_revision_of_file(&self, service: &Service) -> Option<&'a TaskDefinition> {
+        let running = &self.current_definition(service)?.id;
+        let revisions = self.steps.cx.state.definitions_of(&running.family);
+        revisions
+            .rev()
+            .find(|it| it.id.revision <= running.revision && tag(&it.tags, HASH_TAG).is_some())
+    }
+
+    /// The value of [`HASH_TAG`], which leaves out the seeds of sticky volumes.
+    fn hash(&self, service: &Service) -> String {
+        let mut copies = self.specification.directories.clone();
+        sticky_volumes(&service.definition).for_each(|it| drop(copies.remove(&it.0)));
+        let mut definition = service.definition.clone();
+        set_seeds(&mut definition, &copies, &Value::Null);
+        hex::encode(Sha256::digest(definition.to_string()))
+    }
+
     pub(super) fn wanted(&self, service: &Service) -> Result<Wanted, Exception> {
         let cx = self.steps.cx;
         let running = self
@@ -106,15 +131,21 @@ impl<'a> Pass<'a> {
             .unwrap_or_default();
         let of_file = |it: &Service| {
             let mut definition = it.definition.clone();
-            set_seeds(&mut definition, self.specification, &running);
+            set_seeds(&mut definition, &self.specification.directories, &running);
             normalized(cx, &definition)
         };
         let mut definition = of_file(service)?;
-        let earlier = Vec::from_iter(
+        let mut earlier = Vec::from_iter(
             self.earlier(&service.family)
                 .into_iter()
                 .filter_map(|it| Some(members(&of_file(it).ok()?))),
         );
+        if earlier.is_empty() {
+            earlier.extend(
+                self.last_revision_of_file(service)
+                    .map(|it| members(&document(it))),
+            );
+        }
         let now = members(&running);
         let next = members(&definition);
         // Without an earlier version, nothing tells which members came from the file. So the file replaces all of them.
@@ -229,7 +260,7 @@ impl<'a> Pass<'a> {
             name,
         );
         listed.extend(details.into_iter().filter(|_| !running.is_null()));
-        definition["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}]);
+        definition["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}, {"key": HASH_TAG, "value": self.hash(service)}]);
         let registered: Value = self.steps.call("ecs:RegisterTaskDefinition", definition)?;
         Ok(DefinitionId {
             family,

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use quorate_core::State;
 use quorate_core::ids::ClusterName;
-use quorate_responses::project::Specification;
+use quorate_core::image_use::split_image;
+use quorate_responses::project::{Directory, Specification};
+use quorate_services_base::image_rows;
 
 use super::invalid;
 use super::mounts::{has_data, volumes_of};
@@ -51,32 +53,60 @@ pub(super) fn resolve(
 ) -> Seeds {
     let sticky = volumes_of(&specification.services);
     let mut seeds = Seeds::default();
+    let checkout = project
+        .checkouts
+        .iter()
+        .find(|it| it.origin.is_same_checkout(&specification.origin));
+    let exists = |image: &str| {
+        split_image(image).is_some_and(|(_, repository, digest)| {
+            image_rows::image(state, repository, digest).is_some()
+        })
+    };
     for (name, directory) in &mut specification.directories {
-        if let Some(volume) = sticky
+        // Owners and modes differ between checkouts, so they count only when they change within one checkout.
+        let has_new_permissions = checkout
+            .and_then(|it| it.permissions.get(name))
+            .is_some_and(|it| *it != directory.permissions);
+        let is_unchanged = |sent: &&Directory| {
+            !has_new_permissions
+                && sent.fingerprint == directory.fingerprint
+                && !sent.fingerprint.is_empty()
+        };
+        let mut earlier = history
+            .values()
+            .rev()
+            .filter_map(|it| it.directories.get(name));
+        let reused = match sticky
             .get(name)
             .filter(|_| has_data(state, &project.cluster, name))
         {
-            let Some(seed) =
-                unwritten_seed(state, &project.cluster, name).filter(|_| volume.is_directory())
-            else {
-                directory.image = None;
-                continue;
-            };
-            let earlier = history.values().filter_map(|it| it.directories.get(name));
-            let sent = earlier
-                .rev()
-                .find(|it| it.image.as_deref().map(digest) == Some(seed));
-            // A fresh checkout lacks the directories that Git ignores, and must not empty their volumes.
-            let is_absent = directory.is_empty || directory.fingerprint.is_empty();
-            match sent.filter(|it| is_absent || it.fingerprint == directory.fingerprint) {
-                Some(sent) => directory.clone_from(sent),
-                None if is_absent => {
+            None => earlier.next().filter(is_unchanged),
+            Some(volume) => {
+                let seed =
+                    unwritten_seed(state, &project.cluster, name).filter(|_| volume.is_directory());
+                let sent =
+                    earlier.find(|it| seed.is_some() && it.image.as_deref().map(digest) == seed);
+                // A fresh checkout lacks the directories that Git ignores, and must not empty their volumes.
+                let was_empty = seed == Some("") || sent.is_some_and(|it| it.is_empty);
+                let is_absent = !directory.has_seed
+                    || directory.fingerprint.is_empty()
+                    || directory.is_empty && !(was_empty && has_new_permissions);
+                if seed.is_none() || is_absent {
                     directory.image = None;
-                    continue;
+                    directory.has_seed = false;
+                } else if sent.filter(is_unchanged).is_none()
+                    && directory.image.as_deref().map(digest) != seed
+                {
+                    seeds.refilled.insert(name.clone());
                 }
-                None if directory.image.as_deref().map(digest) == Some(seed) => {}
-                None => _ = seeds.refilled.insert(name.clone()),
+                sent.filter(|it| is_absent || is_unchanged(it))
             }
+        };
+        if let Some(sent) = reused.filter(|it| it.image.as_deref().is_some_and(exists)) {
+            *directory = Directory {
+                permissions: directory.permissions.clone(),
+                ..sent.clone()
+            };
         }
         if directory.has_seed && directory.image.is_none() {
             seeds.missing.insert(name.clone());

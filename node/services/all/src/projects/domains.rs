@@ -57,7 +57,7 @@ impl Pass<'_> {
         all
     }
 
-    /// Removes the domains that have left the file, or that now lead to another service or port.
+    /// Removes the domains that have left the file, or that now lead to another service.
     pub(super) fn remove_old_domains(&mut self) {
         for (url, route) in self.affected_domains() {
             let services = self
@@ -65,12 +65,32 @@ impl Pass<'_> {
                 .services
                 .iter()
                 .filter(|it| it.family == route.family);
-            if !services
-                .flat_map(|it| &it.domains)
-                .any(|it| it.url == url && it.container_port == route.container_port)
-            {
+            if !services.flat_map(|it| &it.domains).any(|it| it.url == url) {
                 self.remove_domain(&url, &route.group);
             }
+        }
+    }
+
+    /// Maps the container ports of a service's domains to the ports after which their target groups are named. A domain keeps its
+    /// group when its port changes, so that the old tasks serve it until the new tasks are healthy.
+    fn group_ports(&self, service: &Service) -> BTreeMap<u16, u16> {
+        let own = BTreeMap::from_iter(
+            service
+                .domains
+                .iter()
+                .map(|it| (it.container_port, it.container_port)),
+        );
+        let mut kept = own.clone();
+        kept.extend(service.domains.iter().filter_map(|it| {
+            Some((
+                it.container_port,
+                self.project.domains.get(&it.url)?.group_port,
+            ))
+        }));
+        if BTreeSet::from_iter(kept.values()).len() == kept.len() {
+            kept
+        } else {
+            own
         }
     }
 
@@ -88,7 +108,9 @@ impl Pass<'_> {
                 cluster: self.project.cluster.clone(),
                 name,
             };
+            let group_ports = self.group_ports(service);
             for domain in &service.domains {
+                let group_port = group_ports[&domain.container_port];
                 self.commit_if_full()?;
                 let attachments = self
                     .project
@@ -98,12 +120,18 @@ impl Pass<'_> {
                 let backend = Backend {
                     service: &key,
                     is_awsvpc: service.has_own_address(),
-                    container_port: domain.container_port,
+                    container_port: group_port,
                     health_path: domain.health_path.as_deref(),
                     security_groups: &attachments.security_groups,
                 };
                 let before = self.steps.state.clone();
                 let group = ingress::expose(&mut self.steps, &backend, &domain.url)?;
+                let balancer = ingress::balancer(&mut self.steps, false)?;
+                Backend {
+                    container_port: domain.container_port,
+                    ..backend
+                }
+                .admit(&mut self.steps, &balancer)?;
                 if attachments.targets.iter().all(|it| it.0 != group) {
                     attachments
                         .targets
@@ -120,9 +148,13 @@ impl Pass<'_> {
                 let route = Route {
                     family: service.family.clone(),
                     container_port: domain.container_port,
-                    group,
+                    group_port,
+                    group: group.clone(),
                 };
-                self.project.domains.insert(domain.url.clone(), route);
+                let replaced = self.project.domains.insert(domain.url.clone(), route);
+                self.project
+                    .retired_groups
+                    .extend(replaced.map(|it| it.group).filter(|it| *it != group));
             }
         }
         Ok(())

@@ -109,6 +109,17 @@ impl<'a> Pass<'a> {
                 .definition(id)
                 .is_some_and(|it| it.status == DefinitionStatus::Active)
         });
+        for done in self
+            .project
+            .completed_jobs
+            .values()
+            .filter_map(|id| state.definition(id))
+        {
+            if tag(&done.tags, COMPLETED_TAG).is_none() {
+                let body = json!({"resourceArn": self.steps.cx.arn_scope.definition(&done.id), "tags": [{"key": COMPLETED_TAG, "value": "true"}]});
+                self.steps.try_unchecked("ecs:TagResource", &body);
+            }
+        }
     }
 
     /// Waits for the jobs of an earlier version, because a migration that is stopped halfway can damage its database.

@@ -8,7 +8,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::documents::definition::privileges::host_access;
 use quorate_core::state::ServiceStatus;
 use quorate_resources::extensions::SEED_LABEL;
-use quorate_responses::project::{Action, Service, Variable};
+use quorate_responses::project::{Action, Directory, Service, Variable};
 use quorate_services_base::json::{items, text};
 use quorate_services_base::records::{Record, object};
 use serde_json::Value;
@@ -44,7 +44,7 @@ impl Pass<'_> {
             if is_up && !wanted.running.is_null() {
                 risks.extend(self.blanked_values(service, &wanted));
                 risks.extend(self.emptied_mounts(&wanted));
-                risks.extend(self.other_image(service, &wanted));
+                risks.extend(self.newly_public(service));
             }
             risks.extend(gained_host_access(service, &wanted));
             is_changed |= members(&wanted.running) != members(&wanted.definition);
@@ -58,6 +58,13 @@ impl Pass<'_> {
         );
         if is_up {
             risks.extend(self.other_repository());
+            risks.extend(
+                self.selected()
+                    .into_iter()
+                    .filter_map(|it| self.other_image(it)),
+            );
+            risks.extend(self.inherited_data().filter(|_| !removes_orphans));
+            risks.extend(self.moved_domains());
             risks.extend(self.orphans().filter(|_| !removes_orphans));
             risks.extend(self.missing_inputs().into_iter().filter(|_| is_changed));
             risks.extend(self.unsent_edits());
@@ -155,7 +162,8 @@ impl Pass<'_> {
                 let is_same_place = it.origin.is_same_checkout(origin) && (directory.is_some() || it.origin.directory != origin.directory);
                 is_same_place || other.is_down() && fingerprint.is_some() && it.fingerprints.get(&volume) == fingerprint
             };
-            (other.checkouts.iter().any(is_predecessor) && has_data(state, &other.cluster, &volume)).then(|| {
+            let is_unwritten = !other.is_down() && unwritten_seed(state, &other.cluster, &volume).is_some_and(|it| !it.is_empty());
+            (!is_unwritten && other.checkouts.iter().any(is_predecessor) && has_data(state, &other.cluster, &volume)).then(|| {
                 let what = directory.map_or(name, |it| &it.path);
                 let old = &other.written_name;
                 format!("volumes: {what} would not show the data that this directory's services wrote as the project {old}, which stays in the volume {volume}. To go on with that data, add `name: {old}` to the file.")
@@ -163,33 +171,62 @@ impl Pass<'_> {
         })
     }
 
-    /// Finds the edited directories that cannot be sent, because a service has written to their volumes.
-    fn unsent_edits(&self) -> Vec<String> {
-        let state = self.steps.cx.state;
-        let cluster = &self.project.cluster;
-        let mut written = volumes_of(self.selected());
-        written.retain(|name, it| {
-            it.is_directory()
-                && has_data(state, cluster, name)
-                && unwritten_seed(state, cluster, name).is_none()
-        });
-        let unsent = |name: &String| {
+    /// The local directories with content that is not sent, because their volumes have data of their own. Each comes with its
+    /// volume's name, and with whether an earlier submission had a path for that volume.
+    fn unsent_directories(&self) -> Vec<(String, &Directory, bool)> {
+        let unsent = |name: String| {
             let directory = self
                 .specification
                 .directories
-                .get(name)
-                .filter(|it| !it.is_empty && !it.fingerprint.is_empty())?;
-            let known = Vec::from_iter(
-                self.project
-                    .checkouts
-                    .iter()
-                    .filter_map(|it| it.fingerprints.get(name)),
-            );
-            (!known.is_empty() && !known.contains(&&directory.fingerprint)).then(|| {
-                format!("volumes: {} has changed on this machine, but is not sent, because that could overwrite what a service wrote to the volume {name}. Copy single files with `quorate cp`. If no service needs to write there, mount the path with :ro.", directory.path)
-            })
+                .get(&name)
+                .filter(|it| !it.is_empty && it.image.is_none())?;
+            let checkouts = &self.project.checkouts;
+            let is_known = checkouts
+                .iter()
+                .any(|it| it.permissions.contains_key(&name));
+            let is_same = checkouts
+                .iter()
+                .any(|it| it.fingerprints.get(&name) == Some(&directory.fingerprint));
+            (!is_same).then_some((name, directory, is_known))
         };
-        written.keys().filter_map(unsent).collect()
+        volumes_of(self.selected())
+            .into_keys()
+            .filter_map(unsent)
+            .collect()
+    }
+
+    fn unsent_edits(&self) -> Vec<String> {
+        let volumes = volumes_of(self.selected());
+        let risk = |(name, directory, is_known): (String, &Directory, bool)| match (
+            volumes.get(&name)?.is_directory(),
+            is_known,
+        ) {
+            (true, true) if !directory.fingerprint.is_empty() => Some(format!(
+                "volumes: {} has changed on this machine, but is not sent, because that could overwrite what a service wrote to the volume {name}. Copy single files with `quorate cp`. If no service needs to write there, mount the path with :ro.",
+                directory.path
+            )),
+            (false, false) => Some(format!(
+                "volumes: {} is not sent, because the volume {name} already has data. To use that directory, give the volume a new name in the file.",
+                directory.path
+            )),
+            _ => None,
+        };
+        self.unsent_directories()
+            .into_iter()
+            .filter_map(risk)
+            .collect()
+    }
+
+    /// Reports the directories of which the cluster cannot tell whether they were edited.
+    pub(super) fn note_unsent_directories(&mut self) {
+        let unknown = self.unsent_directories().into_iter().filter(|it| !it.2);
+        let notes = Vec::from_iter(unknown.map(|(name, it, _)| {
+            format!(
+                "{} is not sent, because the volume {name} already has data, which may differ.",
+                it.path
+            )
+        }));
+        self.drift.extend(notes);
     }
 
     fn blanked_values(&self, service: &Service, wanted: &Wanted) -> Vec<String> {
@@ -201,6 +238,11 @@ impl Pass<'_> {
                 .variables
                 .values()
                 .any(|it| *it == Variable::Blank);
+        let lacks_files = self
+            .project
+            .checkouts
+            .first()
+            .is_some_and(|it| !missing_files(it, &self.specification.origin.files).is_empty());
         let mut risks = Vec::new();
         for (path, old) in members(&wanted.running)
             .iter()
@@ -208,7 +250,7 @@ impl Pass<'_> {
         {
             let old = text(&old["value"]);
             let new = next.get(path).map(|it| text(&it["value"]));
-            if !old.is_empty() && new == Some("")
+            if !old.is_empty() && (new == Some("") || new.is_none() && lacks_files)
                 || may_be_partial && new.unwrap_or_default().len() < old.len()
             {
                 risks.push(format!("services.{}: the running service has a value here, which would be blanked. Set the variable, or bring the .env file that has it.", merge::name(path)));
@@ -308,15 +350,61 @@ impl Pass<'_> {
     }
 
     /// Without Git, an unknown checkout that runs other software is the only sign of another application.
-    fn other_image(&self, service: &Service, wanted: &Wanted) -> Option<String> {
+    fn other_image(&self, service: &Service) -> Option<String> {
+        let mut earlier = self
+            .history
+            .values()
+            .rev()
+            .skip(1)
+            .flat_map(|it| &it.services);
+        let before = earlier.find(|it| it.family == service.family)?;
         let last = &self.project.checkouts.first()?.origin;
         let has_repositories =
             !last.repository.is_empty() && !self.specification.origin.repository.is_empty();
-        let [old, new] = [&wanted.running, &wanted.definition].map(image_name);
+        let [old, new] = [&before.definition, &service.definition].map(image_name);
         let is_built = new == service.family || old == service.name;
         (old != new && !is_built && !has_repositories && self.own_checkout().is_none()).then(|| {
             format!("services.{}.image: {new} would replace {old}, which was deployed from {last}. If this is another application, choose another --project-name.", service.name)
         })
+    }
+
+    /// After `down`, no service is left to show that an unknown checkout holds another application.
+    fn inherited_data(&self) -> Option<String> {
+        let last = self.project.checkouts.first()?;
+        let origin = &self.specification.origin;
+        let is_known = self.own_checkout().is_some()
+            || !origin.repository.is_empty() && origin.repository == last.origin.repository;
+        if is_known
+            || !self.only().is_empty()
+            || self.project.services(self.steps.cx.state).next().is_some()
+        {
+            return None;
+        }
+        let wanted = deployed_by(self.selected());
+        let missing = last.deployed.difference(&wanted).next()?;
+        let volume = volumes_of(self.selected())
+            .into_keys()
+            .find(|it| self.project.volumes.get(it).is_some_and(|it| it.had_data))?;
+        Some(format!(
+            "volumes: {volume} has the data of a project from {}, which also had {missing}. If this is another application, choose another --project-name. Otherwise add --remove-orphans.",
+            last.origin
+        ))
+    }
+
+    fn moved_domains(&self) -> Vec<String> {
+        let services = &self.specification.services;
+        let moved = self.affected_domains().into_iter().filter_map(|(url, route)| {
+            let new = services.iter().find(|it| it.family != route.family && it.domains.iter().any(|it| it.url == url))?;
+            let old = services.iter().find(|it| it.family == route.family)?;
+            Some(format!("services.{}: {url} would leave {} at once, and not answer until this service is deployed. To shorten that time, first deploy this service with another host name.", new.name, old.name))
+        });
+        moved.collect()
+    }
+
+    /// Earlier releases ignored Traefik's labels, so an unchanged file could open a private service to everyone.
+    fn newly_public(&self, service: &Service) -> Option<String> {
+        let url = &service.domains.first()?.url;
+        (self.project.checkouts.is_empty() && service.ports.iter().all(|it| it.address.is_some())).then(|| format!("services.{}: the service would now be served to everyone at {url}. If that is not intended, remove the host name from the file.", service.name))
     }
 
     /// Names the services and domains that would be removed, although these files of this checkout did not deploy them.

@@ -112,6 +112,8 @@ pub(super) struct Checkout {
     pub(super) deployed: BTreeSet<String>,
     /// The fingerprints of its directories, by volume name.
     pub(super) fingerprints: BTreeMap<String, String>,
+    /// The hashes of its directories' owners and modes, by volume name.
+    pub(super) permissions: BTreeMap<String, String>,
     pub(super) variables: BTreeMap<String, Variable>,
 }
 
@@ -142,6 +144,8 @@ pub(super) struct Attachments {
 pub(super) struct Route {
     pub(super) family: String,
     pub(super) container_port: u16,
+    /// The container port for which the target group was created, and after which it is named.
+    pub(super) group_port: u16,
     /// The ARN of the target group.
     pub(super) group: String,
 }

@@ -154,6 +154,7 @@ impl Draft {
         if project.cluster != cluster {
             move_to(cx, project, cluster, *action)?;
         }
+        check_cluster_is_meant(cx, project, submission)?;
         let is_vacant = project.is_down() && project.volumes.is_empty();
         if project.written_name.is_empty() || is_vacant {
             project.written_name.clone_from(if written_name.is_empty() {
@@ -218,6 +219,7 @@ impl Draft {
         pass.record_completed_jobs();
         let risks = Vec::from_iter(pass.risks(submission.remove_orphans)?);
         let new_volumes = pass.new_volumes();
+        pass.note_unsent_directories();
         let lists_cleanup = !is_in_progress || submission.action == Action::Down;
         if let Err(Stop::Failed(error)) = pass
             .rehearse()
@@ -271,7 +273,11 @@ impl Draft {
                     .disabled
                     .iter()
                     .filter(|_| submission.only.is_empty());
-                if let Some(name) = disabled.find(|it| project.running(cx.state, it).is_some()) {
+                if let Some(name) = disabled.find(|it| {
+                    project
+                        .service(cx.state, it)
+                        .is_some_and(|it| project.has(it) && it.spec.desired_count > 0)
+                }) {
                     return Err(invalid(format!(
                         "The service {name} exists, and none of its profiles is enabled. Keep it with --profile, or remove it from the file."
                     )));
@@ -281,10 +287,14 @@ impl Draft {
                 let (target, stored) = self.rollback_target(submission.to_version)?;
                 specification = stored.clone();
                 version.restores = Some(target.number);
+                let is_complete = project
+                    .versions
+                    .iter()
+                    .any(|it| it.number <= target.number && project.is_baseline(it));
                 version.only = stored
                     .services
                     .iter()
-                    .filter(|_| !target.only.is_empty())
+                    .filter(|_| !is_complete)
                     .map(|it| it.name.clone())
                     .collect();
             }
@@ -482,6 +492,32 @@ fn adopted(cx: &Context<'_>, mut project: Project) -> Project {
     project
 }
 
+/// A team must not receive someone else's application and secrets just because it has used the project's name first.
+fn check_cluster_is_meant(
+    cx: &Context<'_>,
+    project: &Project,
+    submission: &Submission,
+) -> Result<(), Exception> {
+    let Project { name, cluster, .. } = project;
+    let is_default =
+        *cluster == ownership::home_cluster(cx).unwrap_or_else(ClusterName::default_cluster);
+    let is_known = project
+        .versions
+        .iter()
+        .any(|it| it.submitted_by == cx.caller.arn && it.action == Action::Up);
+    if submission.action != Action::Up
+        || submission.cluster.is_some()
+        || is_default
+        || is_known
+        || project.versions.is_empty()
+    {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "Someone else has deployed a project named {name} to the cluster {cluster}. If that is your project, add --cluster {cluster}. Otherwise choose another --project-name."
+    )))
+}
+
 /// Moves a project that is down to another cluster. Its volumes stay behind.
 fn move_to(
     cx: &Context<'_>,
@@ -525,6 +561,11 @@ fn record_checkout(cx: &Context<'_>, project: &mut Project, specification: &Spec
             .map(|(name, it)| (name.clone(), it.fingerprint.clone()))
             .collect(),
         variables: specification.variables.clone(),
+        permissions: specification
+            .directories
+            .iter()
+            .map(|(name, it)| (name.clone(), it.permissions.clone()))
+            .collect(),
     };
     // Services that this submission did not deploy still run with the variables and files of the last submission.
     if let Some(last) = project.checkouts.first().filter(|_| !only.is_empty()) {

@@ -14,7 +14,6 @@ use quorate_services_base::request::derived_id;
 use quorate_services_ecs::ecs::express::definition::CONTAINER;
 use serde_json::{Value, json};
 
-
 use crate::ingress::operations::usage;
 
 const RESERVED_MIB: u32 = 64;
