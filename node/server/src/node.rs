@@ -117,6 +117,7 @@ async fn run_at_one_address(
         config.policy(),
         Arc::clone(&keychain),
         |executor| {
+            executor.tls_names.get_or_init(|| config.tls_name.clone());
             Arc::new(controllers::Machine {
                 executor: executor.clone(),
                 keychain: Arc::clone(&keychain),

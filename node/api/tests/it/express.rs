@@ -168,3 +168,15 @@ fn the_role_makes_the_route_and_gives_the_caller_nothing_else() {
         }
     }
 }
+
+#[test]
+fn a_service_avoids_a_family_of_another_cluster() {
+    let mut api = TestApi::with_room();
+    api.ok("CreateCluster", json!({"clusterName": "a"}));
+    api.sign_in_as("team", "cluster", Some("a"));
+    api.ok("RegisterTaskDefinition", json!({"family": "default-web", "containerDefinitions": [{"name": "app", "image": "app", "memory": 16}]}));
+    api.become_administrator();
+    api.express("web", json!({})).unwrap();
+    let family = "default-web".parse().unwrap();
+    assert_eq!(api.state.definitions_of(&family).count(), 1);
+}

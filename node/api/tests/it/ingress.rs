@@ -82,6 +82,10 @@ fn a_team_gets_no_name_or_port_of_others() {
     let mut api = two_clusters();
     expose(&mut api, "a", json!({"host": "*.wild.example"})).unwrap();
     let generated = format!("x.{}", text(&balancer(&mut api)["DNSName"]));
+    api.own_ok(
+        "ConfigureRegistry",
+        json!({"host": "images.example:5000", "addAliases": ["alias.example"]}),
+    );
     api.sign_in_as("team-a", "cluster", Some("a"));
     launch(&mut api, "a", json!({"host": "a.example", "tls": true})).unwrap();
     api.ok(
@@ -97,6 +101,9 @@ fn a_team_gets_no_name_or_port_of_others() {
         ),
         (json!({"host": "x.wild.example"}), "already leads"),
         (json!({"host": generated}), "reserved"),
+        (json!({"host": "images.example"}), "reserved"),
+        (json!({"host": "alias.example"}), "reserved"),
+        (json!({"host": "nodes.example"}), "reserved"),
         (json!({"host": "*.example"}), "exact host name"),
         (json!({}), "exact host name"),
         (json!({"host": "b.example", "port": 22}), "below 1024"),

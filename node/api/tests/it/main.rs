@@ -96,6 +96,9 @@ use quorate_api::ecs::{model, refusals};
 use quorate_api::keychain::Keychain;
 use quorate_api::*;
 
+static TLS_NAMES: std::sync::LazyLock<[String; 1]> =
+    std::sync::LazyLock::new(|| ["nodes.example".to_owned()]);
+
 /// A control plane without nodes: the state, and operations on it.
 pub(crate) struct TestApi {
     pub(crate) state: State,
@@ -371,6 +374,7 @@ impl TestApi {
             request: self.request,
             keychain: &self.keychain,
             rights: &self.rights,
+            tls_names: TLS_NAMES.as_slice(),
             present: None,
             history: &self.history,
             now: self.state.now(),

@@ -89,6 +89,7 @@ fn only_the_owner_reads_lists_and_changes_what_it_created() {
             "ecr:BatchGetImage",
             "ecs:RegisterTaskDefinition",
             "ecs:DescribeTaskDefinition",
+            "ecs:DeregisterTaskDefinition",
             "scheduler:DeleteSchedule",
             "quorate:RunSchedule",
         ] {
@@ -255,6 +256,9 @@ fn an_edited_preset_and_the_managed_ecs_policy_grant_only_their_text() {
     for action in [
         "ecr:BatchGetImage",
         "quorate:GetVolumePassword",
+        "quorate:RestoreVolume",
+        "quorate:RecoverVolume",
+        "quorate:ConfigureVolumeBackups",
         "quorate:ReadVolumeRepository",
     ] {
         assert!(
@@ -262,4 +266,104 @@ fn an_edited_preset_and_the_managed_ecs_policy_grant_only_their_text() {
             "{action}"
         );
     }
+}
+
+#[test]
+fn a_prefix_is_reserved_for_its_cluster_and_a_writer_learns_the_owner() {
+    let (mut api, _) = teams();
+    for (name, is_allowed) in [("a/x", false), ("b/x", true)] {
+        let secret = api.call_service(
+            "secretsmanager",
+            "CreateSecret",
+            json!({"Name": name, "SecretString": "x"}),
+        );
+        let repository =
+            api.call_service("ecr", "CreateRepository", json!({"repositoryName": name}));
+        assert_eq!([secret.is_ok(), repository.is_ok()], [is_allowed; 2]);
+    }
+    api.become_administrator();
+    let call =
+        json!({"service": "ecr", "operation": "PutImage", "input": {"repositoryName": "b/x"}});
+    assert_eq!(api.own_ok("DescribeAccess", call)["owner"], "b");
+}
+
+#[test]
+fn an_unowned_execution_role_gives_only_what_the_cluster_already_uses() {
+    let mut all = ["secret", "image"].map(definition);
+    all[0]["containerDefinitions"][0]["secrets"] = json!([{"name": "S", "valueFrom": "shop"}]);
+    all[1]["containerDefinitions"][0]["image"] = image("shop").into();
+    for one in all {
+        for (action, grant) in [
+            ("CreateService", service("a", &one["family"])),
+            (
+                "AssignOwner",
+                json!({"cluster": "a", "kind": "role", "name": "wide"}),
+            ),
+        ] {
+            let (mut api, [a, _]) = teams();
+            api.become_administrator();
+            create_secret_and_repositories(&mut api);
+            api.ok("RegisterTaskDefinition", one.clone());
+            let run = json!({"cluster": "a", "taskDefinition": one["family"]});
+            api.caller = a.clone();
+            assert!(!api.allows("ecs:RunTask", &run));
+            assert!(!api.allows("ecs:RegisterTaskDefinition", &one));
+            api.become_administrator();
+            if action == "AssignOwner" {
+                api.own_ok(action, grant);
+            } else {
+                api.ok(action, grant);
+            }
+            api.caller = a;
+            assert!(api.allows("ecs:RunTask", &run));
+        }
+    }
+}
+
+#[test]
+fn a_team_cannot_name_a_role_that_does_not_exist() {
+    let (mut api, _) = teams();
+    api.instance(7, "b");
+    api.ok("RegisterTaskDefinition", definition("job"));
+    for member in ["taskRoleArn", "executionRoleArn"] {
+        let mut early = definition("early");
+        early[member] = "later".into();
+        let run = json!({"cluster": "b", "taskDefinition": "job", "overrides": {member: "later"}});
+        assert!(
+            api.denial("RegisterTaskDefinition", early)
+                .contains("does not exist")
+        );
+        assert!(api.denial("RunTask", run).contains("does not exist"));
+    }
+}
+
+#[test]
+fn a_team_scales_only_its_own_services() {
+    let (api, _) = teams();
+    for (id, is_own) in [("service/a/web", false), ("service/b/web", true)] {
+        for name in [
+            "RegisterScalableTarget",
+            "DeregisterScalableTarget",
+            "PutScalingPolicy",
+            "DescribeScalingActivities",
+        ] {
+            let action = format!("application-autoscaling:{name}");
+            assert_eq!(api.allows(&action, &json!({"ResourceId": id})), is_own);
+        }
+        let list = json!({"ResourceId": "service/b/web", "ResourceIds": ["service/b/db", id]});
+        assert_eq!(
+            api.allows("application-autoscaling:DescribeScalableTargets", &list),
+            is_own
+        );
+    }
+}
+
+#[test]
+fn a_team_reads_its_own_scheduler_role_and_not_the_default_role() {
+    let (api, _) = teams();
+    let names = [admin::scheduler_role("b"), "quorate-scheduler".to_owned()];
+    assert_eq!(
+        names.map(|it| api.allows("iam:GetRole", &json!({"RoleName": it}))),
+        [true, false]
+    );
 }

@@ -2,7 +2,7 @@
 
 use maud::html;
 use quorate_presentation::schedule::{DEFAULT_ROLE, default_role, name};
-use quorate_responses::iam;
+use quorate_responses::{admin, iam};
 use serde_json::json;
 
 use super::Outcome;
@@ -83,10 +83,13 @@ pub(crate) fn create_call() -> ApiCall {
 }
 
 async fn role_arn(cx: &Context, name: &str) -> Result<String> {
-    let found: iam::GetRoleResponse = match cx
-        .send(call("iam", "GetRole", json!({"RoleName": name})))
-        .await
-    {
+    let get = |role: &str| call("iam", "GetRole", json!({"RoleName": role}));
+    if name == DEFAULT_ROLE && cx.check(&get(name)).await.is_err() {
+        let own: iam::GetRoleResponse = cx.send(get(&admin::scheduler_role(&cx.cluster))).await?;
+        return Ok(own.role.arn);
+    }
+
+    let found: iam::GetRoleResponse = match cx.send(get(name)).await {
         Err(error) if name == DEFAULT_ROLE && matches!(error.status, 400 | 404) => {
             let [role, policy] = default_role();
             let created = cx.send(call("iam", "CreateRole", role)).await?;
@@ -114,7 +117,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
         (text_field("When", "cron", cron, true, "Minute, hour, day of month, month, day of week and year. Use ? for either the day of month or the day of week. Every 15 minutes: 0/15 * * * ? *"))
         (text_field("Time zone", "zone", zone, true, "Such as Europe/Berlin."))
         (launch.fields)
-        (text_field("Role", "role", role, true, "The IAM role that starts the task. The default role is created if needed, and may start any task."))
+        (text_field("Role", "role", role, true, "The IAM role that starts the task. The default role is created if needed, and may start any task. A team gets its cluster's role instead."))
     };
     let network = &launch.network["awsvpcConfiguration"];
     let submit = async {

@@ -31,6 +31,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 mod off_site;
 pub(crate) mod oidc;
+mod owner;
 pub(crate) mod plan;
 pub(crate) mod port_forward;
 pub(crate) mod quota;

@@ -8,6 +8,7 @@ use quorate_responses::{WithJson, secrets};
 use serde_json::{Value, json};
 
 use super::ClientArgs;
+use crate::commands::owner::Intended;
 use crate::failure::{Exit, Failure};
 use crate::render::{row, show, table, time};
 use crate::response::Typed;
@@ -22,6 +23,9 @@ pub(crate) enum SecretCommand {
     Set {
         /// Name of the secret: letters, digits and the characters /_+=.@-
         name: String,
+        /// Go on if the secret belongs to this cluster [default: the cluster of your access key]
+        #[arg(long, value_name = "CLUSTER")]
+        owner: Option<String>,
     },
     /// List the secrets, without their values
     Ls,
@@ -38,7 +42,7 @@ pub(crate) enum SecretCommand {
 pub(crate) async fn run(command: SecretCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     match command {
-        SecretCommand::Set { name } => {
+        SecretCommand::Set { name, owner } => {
             if io::stdin().is_terminal() {
                 return Err(Failure::new(
                     Exit::Usage,
@@ -48,7 +52,11 @@ pub(crate) async fn run(command: SecretCommand, client_args: &ClientArgs) -> Res
                     "pipe it in, or redirect a file: quorate secret set {name} < FILE"
                 )));
             }
-            let answer = set(&client, &name, &read_value(io::stdin())?).await?;
+            let value = read_value(io::stdin())?;
+            Intended::Owner(owner.as_deref())
+                .check_secret(&client, &name)
+                .await?;
+            let answer = set(&client, &name, &value).await?;
             show(
                 client_args.output,
                 &answer,

@@ -7,6 +7,12 @@ responses! {
     pub struct AccessVerdict {
         pub allowed: bool,
         pub reason: Option<String>,
+        /// The cluster that owns the call's resource.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub owner: Option<String>,
+        /// The caller's home cluster.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub home_cluster: Option<String>,
     }
 
     /// The response of CreateAccessKey, UpdateAccessKey, ExpireAccessKey and DeleteAccessKey.
@@ -155,4 +161,15 @@ responses! {
         pub session_token: String,
         pub expires_at: f64,
     }
+}
+
+/// The name of the role that runs a cluster's schedules. It has a hash, because role names are short and ignore case.
+#[must_use]
+pub fn scheduler_role(cluster: &str) -> String {
+    let digest = <sha2::Sha256 as sha2::Digest>::digest(cluster);
+    let hash = digest
+        .iter()
+        .take(5)
+        .fold(0_u64, |sum, byte| (sum << 8) | u64::from(*byte));
+    format!("quorate-scheduler-{cluster:.32}-{hash:010x}")
 }

@@ -111,6 +111,7 @@ pub struct Executor {
     /// The last term in which this node, as leader, confirmed that it had applied all acknowledged writes.
     caught_up_term: Arc<AtomicU64>,
     rights: Arc<RightsCache>,
+    pub(crate) tls_names: Arc<OnceLock<Vec<String>>>,
     checked_rows: Arc<quorate_api::attention::rows::Checked>,
     pub(crate) providers: Arc<crate::oidc::Providers>,
     security: Arc<OnceLock<Arc<Security>>>,
@@ -142,6 +143,7 @@ impl Executor {
             turns: Arc::new(Semaphore::new(EXPENSIVE_READS_MAX)),
             caught_up_term: Arc::default(),
             rights: Arc::default(),
+            tls_names: Arc::default(),
             checked_rows: Arc::default(),
             providers: Arc::default(),
             security: Arc::default(),
@@ -412,6 +414,7 @@ impl Executor {
             operation: "",
             request: RequestId::from_u128(0),
             rights: &self.rights,
+            tls_names: self.tls_names.get().map_or(&[][..], Vec::as_slice),
             present: None,
             history: self.consensus.history(),
             now: self.consensus.clock().wall(),

@@ -73,6 +73,8 @@ pub struct Context<'a> {
     pub cluster_id: &'a str,
     /// The node that runs the handler: the called node for a read, the leader for a write.
     pub node: NodeId,
+    /// That node's `tls-name` setting.
+    pub tls_names: &'a [String],
 }
 
 impl Context<'_> {

@@ -6,11 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::{ClusterName, Family};
 use quorate_core::state::{ServiceStatus, TaskDefinition};
 use quorate_core::table::{FAMILY, RowKey, RowValue, SECRET, Transaction};
 use quorate_core::{Command, State, StateVersion};
 use quorate_resources::{Resource as _, cloudmap, ec2, elbv2};
+use quorate_responses::project::repository_part;
 
 use crate::access::{Need, Subject, check};
 use crate::context::{Context, Intent};
@@ -113,6 +115,35 @@ fn replace(state: &State, key: &RowKey, value: Option<RowValue>) -> Command {
         puts: Vec::from_iter(value.map(|it| (key.clone(), it))),
         ..Transaction::default()
     }))
+}
+
+/// Rejects a new secret or repository under `OTHER/`, if the caller has a home cluster and `OTHER` is another cluster.
+pub fn check_new_names(cx: &Context<'_>, intent: &Intent) -> Result<(), Exception> {
+    /// The prefixes that the CLI uses for all clusters.
+    const SHARED: [&str; 3] = ["compose", "compose-files", "launch"];
+    let Intent::Change(Command::Transact(transaction)) = intent else {
+        return Ok(());
+    };
+    for (key, _) in &transaction.puts {
+        if [SECRET, Repository::KIND].contains(&key.kind.as_str())
+            && key.part.is_empty()
+            && cx.state.table().get(key).is_none()
+            && let Some((prefix, _)) = key.id.split_once('/')
+            && !SHARED.contains(&prefix)
+            && let Some(home) = home_cluster(cx)
+        {
+            let has_prefix = |name: &ClusterName| {
+                name.as_str() == prefix || repository_part(name.as_str()) == prefix
+            };
+            if !has_prefix(&home) && cx.state.clusters().any(|it| has_prefix(&it.name)) {
+                return Err(Exception::new(
+                    Kind::AccessDenied,
+                    format!("Names under {prefix}/ are reserved for another cluster."),
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Gives what a write creates to [its owner](of_new). The parts of a composite command were stamped one by one.

@@ -128,3 +128,20 @@ fn bad_submissions_are_refused_by_name() {
         site.assert_stops(&request, why);
     }
 }
+
+#[test]
+fn a_team_s_namespace_cannot_overlap_a_hosted_zone() {
+    for name in ["shop.local", "db.shop.local"] {
+        let mut site = Site::new();
+        let zone = json!({"Name": name, "CallerReference": "1"});
+        site.api
+            .call_service("route53", "CreateHostedZone", zone)
+            .unwrap();
+        site.api.sign_in_as("team", "cluster", Some("default"));
+        let error = site
+            .api
+            .own("ApplyProject", up("/shop", &[plain("web")]))
+            .unwrap_err();
+        assert!(error.message().contains("overlaps"), "{error}");
+    }
+}

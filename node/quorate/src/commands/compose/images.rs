@@ -10,6 +10,7 @@ use quorate_responses::project::Change;
 
 use super::Result;
 use crate::commands::image::{self, build};
+use crate::commands::owner::Intended;
 use crate::response::Typed;
 
 /// The port of an image that this run neither builds, pulls nor deploys.
@@ -23,6 +24,8 @@ struct Image {
 
 #[derive(Default)]
 pub(super) struct Images {
+    /// The cluster that the user means, if it is not the default.
+    cluster: Option<String>,
     rebuilds: bool,
     is_dry_run: bool,
     /// The images, by their names in the Compose file.
@@ -73,8 +76,9 @@ fn keep_facts(before: &ecs::TaskDefinition, options: &mut Options) {
 }
 
 impl Images {
-    pub(super) fn new(rebuilds: bool, is_dry_run: bool) -> Self {
+    pub(super) fn new(rebuilds: bool, is_dry_run: bool, cluster: Option<String>) -> Self {
         Self {
+            cluster,
             rebuilds,
             is_dry_run,
             ..Self::default()
@@ -160,6 +164,10 @@ impl Images {
         let Some(sources) = sources else {
             return Ok(name.to_owned());
         };
+        let intended = Intended::Cluster(self.cluster.as_deref());
+        intended
+            .check_repository(client, &sources.repository)
+            .await?;
         if !is_selected {
             return Ok(build::existing(client, sources)
                 .await?
@@ -175,7 +183,7 @@ impl Images {
         if self.is_dry_run {
             return Ok(name.to_owned());
         }
-        build::run(client, sources, name).await
+        build::run(client, sources, name, intended).await
     }
 
     /// Puts the images into a service's definition.

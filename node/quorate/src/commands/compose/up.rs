@@ -166,7 +166,17 @@ impl UpArgs {
                 )));
             }
         }
-        let mut images = Images::new(self.build, self.change.dry_run);
+        let mut intended = self.cluster.clone();
+        if intended.is_none() && !draft.builds.is_empty() && !deployed.cluster.is_empty() {
+            // A team may have taken the project's name, so its cluster counts only for a caller who has deployed it before.
+            let caller = client.caller_identity().await?.arn;
+            let is_known = deployed
+                .versions
+                .iter()
+                .any(|it| it.submitted_by == caller && it.action == project::Action::Up);
+            intended = is_known.then(|| deployed.cluster.clone());
+        }
+        let mut images = Images::new(self.build, self.change.dry_run, intended);
         // The selected services come first, because another service may have the same image.
         let others = draft.services.iter().filter(|it| !selected.contains(it));
         for service in selected.iter().copied().chain(others) {

@@ -10,6 +10,7 @@ use quorate_compose::Build;
 use sha2::{Digest as _, Sha256};
 use walkdir::WalkDir;
 
+use crate::commands::owner::Intended;
 use crate::failure::{Exit, Failure};
 
 /// The patterns of a `.dockerignore`, each with whether it excludes.
@@ -116,6 +117,7 @@ pub(crate) async fn run(
     client: &Client,
     build: &Build,
     local_name: &str,
+    intended: Intended<'_>,
 ) -> Result<String, Failure> {
     let (before, folder) = (tag(build), tempfile::tempdir()?);
     let (id_file, mut dockerfile) = (folder.path().join("id"), build.dockerfile.clone());
@@ -161,6 +163,7 @@ pub(crate) async fn run(
         std::fs::read_to_string(id_file)?.trim(),
         &build.repository,
         &tag,
+        intended,
     ))
     .await?;
     Ok(format!(

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
+use crate::commands::owner::Intended;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, row, show_text, table, time};
 use crate::response::Typed;
@@ -31,6 +32,9 @@ pub(crate) enum ImageCommand {
         /// Name to give the image in the registry [default: the local name without its registry host]
         #[arg(long = "as", value_name = "NAME[:TAG]")]
         target: Option<String>,
+        /// Go on if the repository belongs to this cluster [default: the cluster of your access key]
+        #[arg(long, value_name = "CLUSTER")]
+        owner: Option<String>,
     },
     /// List images, and what uses each
     Ls {
@@ -51,7 +55,11 @@ pub(crate) enum ImageCommand {
 pub(crate) async fn run(command: ImageCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let (client, output) = (client_args.access.client()?, client_args.output);
     match command {
-        ImageCommand::Push { image, target } => {
+        ImageCommand::Push {
+            image,
+            target,
+            owner,
+        } => {
             let id = image.trim_start_matches("sha256:");
             if target.is_none() && id.len() >= 12 && id.bytes().all(|it| it.is_ascii_hexdigit()) {
                 return Err(
@@ -64,7 +72,8 @@ pub(crate) async fn run(command: ImageCommand, client_args: &ClientArgs) -> Resu
                 return Err(Failure::new(Exit::Usage, format!("{tag:?} is not a tag"))
                     .next("name one with --as NAME:TAG"));
             }
-            let pushed = Box::pin(push::push(&client, &image, repository, tag)).await?;
+            let intended = Intended::Owner(owner.as_deref());
+            let pushed = Box::pin(push::push(&client, &image, repository, tag, intended)).await?;
             show_text(output, &pushed, &format!("{}\n", pushed.image))
         }
         ImageCommand::Ls { repository } => list(&client, repository, output).await,

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::archive::Archive;
+use crate::commands::owner::Intended;
 use crate::commands::registry::authorization;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
@@ -44,6 +45,7 @@ pub(crate) async fn push(
     source: &str,
     repository: &str,
     tag: &str,
+    intended: Intended<'_>,
 ) -> Result<Pushed, Failure> {
     let uri = super::uri(client, repository).await?;
     let mut file = tempfile::tempfile()?;
@@ -63,6 +65,7 @@ pub(crate) async fn push(
         )
         .next("build or pull it first"));
     }
+    intended.check_repository(client, repository).await?;
     let (digest, sent_bytes) = send(
         client,
         Content::Image(&Archive::open(file)?),

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::LaunchArgs;
 use crate::commands::image::{self, build, push};
+use crate::commands::owner::Intended;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
@@ -95,8 +96,10 @@ impl LaunchArgs {
         is_dev: bool,
     ) -> Result<(String, ImageFacts), Failure> {
         let repository = self.repository(client, name).await;
+        let intended = Intended::Cluster(Some(&self.cluster));
         let mut image = self.source.clone();
         if let Some(context) = self.directory()? {
+            intended.check_repository(client, &repository).await?;
             let sources = Build {
                 repository: repository.clone(),
                 context,
@@ -108,7 +111,7 @@ impl LaunchArgs {
                 .filter(|_| !self.force)
             {
                 Some(found) => found,
-                None => build::run(client, &sources, &repository).await?,
+                None => build::run(client, &sources, &repository, intended).await?,
             };
         }
         let mut facts = image::inspect_or_pull(client, &image)
@@ -118,7 +121,7 @@ impl LaunchArgs {
             image = format!(
                 "{}@{}",
                 image::uri(client, &repository).await?,
-                Box::pin(push::push(client, &image, &repository, "latest"))
+                Box::pin(push::push(client, &image, &repository, "latest", intended))
                     .await?
                     .digest
             );

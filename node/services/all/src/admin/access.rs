@@ -3,6 +3,7 @@
 use quorate_aws::exception::Exception;
 use quorate_responses::admin;
 use quorate_services_base::context::{Context, json_body};
+use quorate_services_base::ownership::home_cluster;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -27,7 +28,10 @@ pub(super) fn describe(
         ..*cx
     };
     let denial = quorate_services_base::access::authorize(&cx, operation, &input).denial;
+    let needs = operation.needs(&cx, input.object());
     Ok(admin::AccessVerdict {
+        owner: needs.first().and_then(|it| it.owner().map(str::to_owned)),
+        home_cluster: home_cluster(&cx).map(|it| it.to_string()),
         allowed: denial.is_none(),
         reason: denial.map(|it| it.message().to_owned()),
     })

@@ -127,9 +127,21 @@ fn on_named_resources(call: &Call<'_>, operation: &Operation) -> Vec<Need> {
             if let Ok(family) = family.parse() {
                 need = ownership::in_family(call.cx.state, &family, need);
                 ownership::add_users(call.cx, &mut need, |it| it.id.family == family);
+            } else {
+                need.is_absent = true;
             }
             need
         }),
+        // As in AWS, the resource is `*`. Only the family's owner is added.
+        "DescribeTaskDefinition" | "DeregisterTaskDefinition" => {
+            let text = texts(input, "taskDefinition").next().unwrap_or_default();
+            let named = call.need(operation.action(), "task-definition", text);
+            let mut need = Need::new(operation.action(), "*");
+            if let Some(owner) = named.owner() {
+                need.keys.add(ownership::OWNER_KEY, owner);
+            }
+            vec![need]
+        }
         "PutAttributes" | "DeleteAttributes" => call.attribute_targets(operation),
         _ => {
             let kind = operation.resource.split('/').next().unwrap_or_default();

@@ -15,6 +15,7 @@ use quorate_services_ecs::ecs::definitions;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::launch::definition::available_family;
 use super::row::Express;
 use super::{definition, network, scaling};
 use crate::steps::Steps;
@@ -116,15 +117,18 @@ impl Deployer<'_, '_> {
                 ));
             }
             _ => {
+                let mut task = definition::from_request(
+                    self.key,
+                    &cx.arn_scope.region,
+                    before,
+                    input.object(),
+                );
+                let plain = task["family"].as_str().unwrap_or_default();
+                task["family"] = available_family(cx.state, self.key, plain).into();
                 self.steps
                     .call::<ecs::DescribeTaskDefinitionResponse>(
                         "ecs:RegisterTaskDefinition",
-                        definition::from_request(
-                            self.key,
-                            &cx.arn_scope.region,
-                            before,
-                            input.object(),
-                        ),
+                        task,
                     )?
                     .task_definition
                     .task_definition_arn

@@ -16,8 +16,10 @@ use quorate_core::{Millis, State, StateVersion};
 use quorate_resources::elbv2::{Listener, Rule, forwarded};
 use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::{Context, Intent};
+use quorate_services_base::image_rows;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_base::{notification_settings, ownership};
+use quorate_services_images::ecr::names::is_known_host;
 use quorate_services_network::elbv2::{self, settings::Settings};
 use serde::{Deserialize, Serialize};
 
@@ -219,7 +221,7 @@ fn foreign_patterns(state: &State, route: &Route<'_>) -> Vec<String> {
     all
 }
 
-/// Whether the host name is generated, or is a name of the API.
+/// Whether the host name is generated, or is a name of the API or the registry.
 fn is_reserved(cx: &Context<'_>, host: &str) -> bool {
     let mut domains = Balancer::list(cx.state, "")
         .map(|it| it.data.dns_name)
@@ -229,11 +231,19 @@ fn is_reserved(cx: &Context<'_>, host: &str) -> bool {
         .state
         .nodes()
         .flat_map(|it| [&*it.api_address, &*it.peer_address]);
+    let registry = image_rows::Settings::record(cx.state).data;
+    let configured = registry
+        .host
+        .iter()
+        .chain(&registry.aliases)
+        .chain(cx.tls_names);
     let mut own = nodes
+        .chain(configured.map(String::as_str))
         .chain(public_url.split('/').nth(2))
         .chain(["localhost"])
         .filter_map(|it| it.split(':').next());
     domains.any(|it| host == it || host.ends_with(&format!(".{it}")))
+        || is_known_host(cx.state, cx.arn_scope, host)
         || own.any(|it| it.eq_ignore_ascii_case(host))
 }
 

@@ -1,10 +1,12 @@
 //! The permissions for what a task definition refers to: its family, secrets, images, uploaded files and log groups.
 //!
 //! An execution role takes the caller's place for secrets and images, and is checked when the task starts. It does not take that
-//! place for uploaded files, or for what a caller with a home cluster would get from another cluster.
+//! place for uploaded files, or for what a caller with a home cluster would get from another cluster. For such a caller, a
+//! resource without an owner is left to the role only if the role is the cluster's own, or the cluster already uses the resource.
 
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
+use quorate_core::documents::definition::privileges::role_key;
 use quorate_core::monitoring::LOG_GROUP;
 use quorate_core::state::TaskDefinition;
 use quorate_core::table::RowKey;
@@ -28,42 +30,65 @@ fn secrets_of(cx: &Context<'_>, definition: &TaskDefinition) -> Vec<Need> {
         .collect()
 }
 
+fn images_of(cx: &Context<'_>, definition: &TaskDefinition) -> Vec<Need> {
+    definition
+        .spec
+        .images()
+        .flat_map(|it| needs_to_pull(cx.state, cx.arn_scope, it))
+        .collect()
+}
+
 impl Launch<'_> {
-    pub(super) fn secrets(&self, cx: &Context<'_>) -> Vec<Need> {
-        let mut needs = secrets_of(cx, self.definition);
-        if needs.is_empty() || self.execution_role(cx).is_none() {
-            return needs;
+    /// Removes the needs for which the execution role takes the caller's place. `used_by` gives a definition's needs of the same kind.
+    fn leave_to_role(
+        &self,
+        cx: &Context<'_>,
+        needs: &mut Vec<Need>,
+        used_by: fn(&Context<'_>, &TaskDefinition) -> Vec<Need>,
+    ) {
+        let Some(role) = self.execution_role(cx) else {
+            return;
+        };
+        let is_own = |key: &RowKey| cx.state.table().owner(key) == Some(self.cluster);
+        let is_trusted = home_cluster(cx).is_none() || is_own(&role.key);
+        needs.retain(|it| is_foreign(cx, it) || it.owner().is_none() && !is_trusted);
+        if needs.is_empty() {
+            return;
         }
-        if home_cluster(cx).is_none() {
-            return Vec::new();
-        }
-        // The resolved secrets of all services, each with whether a service of this cluster uses it.
-        let mut used = std::collections::BTreeMap::new();
-        if needs.iter().any(|it| it.owner().is_none()) {
-            for (cluster, definition) in deployed(cx.state) {
-                for need in secrets_of(cx, definition) {
-                    *used.entry(need.resource).or_insert(false) |= cluster == self.cluster;
+        for (_, definition) in deployed(cx.state).filter(|it| it.0 == self.cluster) {
+            // With the cluster's own role, a service can name a resource that it cannot read.
+            let named = definition.features().roles.execution.as_ref();
+            if named.is_none_or(|it| !is_own(&role_key(it))) {
+                for used in used_by(cx, definition) {
+                    needs.retain(|it| it.owner().is_some() || it.resource != used.resource);
                 }
             }
         }
-        needs.retain(|it| {
-            is_foreign(cx, it) || it.owner().is_none() && used.get(&it.resource) == Some(&false)
-        });
+    }
+
+    pub(super) fn secrets(&self, cx: &Context<'_>) -> Vec<Need> {
+        let mut needs = secrets_of(cx, self.definition);
+        self.leave_to_role(cx, &mut needs, secrets_of);
         needs
     }
 
     pub(super) fn images(&self, cx: &Context<'_>) -> Vec<Need> {
-        let of_image = |image: &String| {
-            let needs = needs_to_pull(cx.state, cx.arn_scope, image);
-            let is_needed = needs
-                .first()
-                .is_some_and(|need| match need.action.as_str() {
-                    READ_UPLOAD => !self.has_upload(cx, image, need),
-                    _ => is_foreign(cx, need) || self.execution_role(cx).is_none(),
-                });
-            if is_needed { needs } else { Vec::new() }
-        };
-        self.definition.spec.images().flat_map(of_image).collect()
+        let mut needs = Vec::new();
+        let mut uploads = Vec::new();
+        for image in self.definition.spec.images() {
+            for mut need in needs_to_pull(cx.state, cx.arn_scope, image) {
+                if need.action != READ_UPLOAD {
+                    // A launch creates no repository, so a missing repository would not become the caller's.
+                    need.is_absent = false;
+                    needs.push(need);
+                } else if !self.has_upload(cx, image, &need) {
+                    uploads.push(need);
+                }
+            }
+        }
+        self.leave_to_role(cx, &mut needs, images_of);
+        needs.extend(uploads);
+        needs
     }
 
     /// Whether uploaded files are the cluster's own. Files without an owner are, if one of its services has them. A plan names

@@ -23,7 +23,7 @@ use quorate_services_base::json::{items, text};
 use quorate_services_base::operation::Operation;
 use quorate_services_base::ownership;
 use quorate_services_base::records::{Record, object};
-use quorate_services_identity::iam::task_roles::pass_roles;
+use quorate_services_identity::iam::task_roles::{check_roles_exist, pass_roles};
 use quorate_services_volumes::volumes::policy::COMMAND_SETTINGS;
 use quorate_services_volumes::volumes::users::Users;
 use serde_json::{Map, Value, json};
@@ -64,6 +64,7 @@ pub fn authorize(
     mut intent: Intent,
 ) -> Result<Authorized, Exception> {
     check_launches(cx, operation, input, &intent)?;
+    ownership::check_new_names(cx, &intent)?;
     ownership::stamp(cx, &mut intent);
     Ok(Authorized(intent))
 }
@@ -98,6 +99,9 @@ fn check_launches(
             Command::CreateService(new) => (&new.key, new.deploy.as_ref(), Some(&new.spec)),
             Command::UpdateService(new) => (&new.key, new.deploy.as_ref(), Some(&new.spec)),
             Command::CreateTaskSet(new) => (&new.service, Some(&new.deploy), None),
+            Command::RegisterDefinition { .. } if ownership::home_cluster(cx).is_some() => {
+                return check_roles_exist(cx, &Roles::of(input()?.object()));
+            }
             other => return timed::check(cx, operation, input, other),
         },
         Intent::HandOver(_) | Intent::Already(_) => return Ok(()),
@@ -270,6 +274,7 @@ impl<'a> Launch<'a> {
         if !Subject::of(cx).is_unrestricted() {
             self.check_call(cx, operation, &input()?)?;
         }
+        check_roles_exist(cx, &self.roles())?;
         self.check_uploads(cx)?;
         self.check_files(cx)
     }
@@ -365,6 +370,7 @@ impl<'a> Launch<'a> {
     }
 
     fn check_as_run_task(&self, cx: &Context<'_>, cluster: &ClusterName) -> Result<(), Exception> {
+        check_roles_exist(cx, &self.roles())?;
         let mut needs = vec![self.run_task(cx, cluster)];
         self.add_needs_in(cx, &mut needs, cluster);
         let input =

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::State;
 use quorate_resources::cloudmap::{self, ALIAS_TAG_PREFIX, Namespace, STABLE_ADDRESS_TAG};
+use quorate_resources::route53::HostedZone;
 use quorate_responses::project::{PROJECT_TAG, Service};
+use quorate_services_base::ownership;
 use quorate_services_base::records::Record;
 use serde_json::json;
 
@@ -24,6 +26,16 @@ pub(super) fn namespace(state: &State, project: &Project) -> Option<Record<Names
 
 pub(super) fn is_of_project(namespace: &Record<Namespace>) -> bool {
     namespace.data.description.as_deref() == Some(PROJECT_TAG)
+}
+
+/// The name of a hosted zone or a namespace that equals `domain`, contains it or lies within it.
+fn overlapping(state: &State, domain: &str) -> Option<String> {
+    let dotted = |name: &str| format!(".{}", name.trim_end_matches('.').to_lowercase());
+    let own = dotted(domain);
+    Record::<HostedZone>::list(state, "")
+        .map(|it| it.data.name)
+        .chain(Record::<Namespace>::list(state, "").map(|it| it.data.name))
+        .find(|it| own.ends_with(&dotted(it)) || dotted(it).ends_with(&own))
 }
 
 /// The service's name in the namespace, if it needs one.
@@ -75,6 +87,11 @@ impl Pass<'_> {
     pub(super) fn ensure_names(&mut self, network: &Network) -> Flow {
         let domain = self.project.domain();
         if namespace(&self.steps.state, &self.project).is_none() {
+            if !ownership::may_assign(self.steps.cx)
+                && let Some(other) = overlapping(&self.steps.state, &domain)
+            {
+                return Err(self.taken(&format!("DNS domain {other}, which overlaps {domain},")));
+            }
             self.steps.write(
                 "servicediscovery:CreatePrivateDnsNamespace",
                 json!({"Name": domain, "Vpc": network.vpc, "Description": PROJECT_TAG}),

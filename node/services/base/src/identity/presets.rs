@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::ArnScope;
 use quorate_core::ids::ClusterName;
+pub use quorate_responses::admin::scheduler_role;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
@@ -235,8 +236,10 @@ fn upgraded(text: &str) -> Option<String> {
 
 /// Read access to what a cluster owns.
 const OWN_READS: &[&str] = &[
+    "application-autoscaling:Describe*",
     "ecr:Describe*",
     "ecr:List*",
+    "elasticloadbalancing:DescribeTargetGroups",
     "elasticloadbalancing:DescribeTargetHealth",
     "quorate:DescribeSchedules",
     "scheduler:GetSchedule",
@@ -247,6 +250,7 @@ const OWN_READS: &[&str] = &[
 
 /// What a deployer may also do with what its cluster owns.
 const OWN_DEPLOYS: &[&str] = &[
+    "application-autoscaling:*",
     "ecr:*Layer*",
     "ecr:BatchGetImage",
     "ecr:CreateRepository",
@@ -342,7 +346,7 @@ fn to_deploy(arn_scope: &ArnScope, cluster: &ClusterName) -> Vec<Value> {
             "UnownedFamilies",
             &["ecs:RegisterTaskDefinition"],
             "*",
-            &json!({"Null": {OWNER_KEY: "true"}, "ForAllValues:StringEquals": {USED_BY_KEY: cluster}}),
+            &json!({"Null": {OWNER_KEY: "true", USED_BY_KEY: "false"}, "ForAllValues:StringEquals": {USED_BY_KEY: cluster}}),
         ),
         tag_new_definitions(),
         pass(
@@ -362,14 +366,6 @@ fn to_deploy(arn_scope: &ArnScope, cluster: &ClusterName) -> Vec<Value> {
             json!({"StringEqualsIfExists": owner, "StringEquals": {SERVICE_KEY: "ecs.amazonaws.com"}}),
         ),
     ]
-}
-
-/// The name of the role that runs a cluster's schedules. It has a hash, because role names are short and ignore case.
-pub fn scheduler_role(cluster: &str) -> String {
-    format!(
-        "quorate-scheduler-{cluster:.32}-{}",
-        &super::user_id(cluster)[12..]
-    )
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use quorate_services_base::context::Context;
 use quorate_services_base::identity::presets::PASSED_AS_KEY;
 use quorate_services_base::identity::rows::Entity;
 use quorate_services_base::keychain::Keychain;
-use quorate_services_base::ownership::{add_users, team_author};
+use quorate_services_base::ownership::{add_users, home_cluster, team_author};
 use quorate_services_base::records::Record;
 use serde_json::{Value, json};
 
@@ -63,9 +63,6 @@ impl TaskRoles<'_> {
         let role = role.ok_or_else(|| {
             Exception::client("The task has no task role, or its role does not exist.")
         })?;
-        let need =
-            pass_role(self.state, self.arn_scope, &role.data.name).with_key(PASSED_AS_KEY, "task");
-        self.check_created_later(task, &need, role.data.created_at, false)?;
         let begun_by = format!("{TASK_PREFIX}{}", task.id);
         let mut session = Session::new(
             self.arn_scope,
@@ -201,8 +198,6 @@ impl TaskRoles<'_> {
             return Ok(());
         };
         let rights = Rights::of(self.state, self.arn_scope, &role);
-        let to_pass = pass_role(self.state, self.arn_scope, &role.data.name);
-        self.check_created_later(task, &to_pass, role.data.created_at, true)?;
         for need in needs {
             let session = || {
                 arn::global(
@@ -287,6 +282,21 @@ pub fn pass_role_to(state: &State, arn_scope: &ArnScope, reference: &str, princi
     need
 }
 
+/// Rejects a role that does not exist, if the caller has a home cluster. Its tasks would get whichever role takes that name later.
+pub fn check_roles_exist(cx: &Context<'_>, roles: &Roles) -> Result<(), Exception> {
+    for role in roles.all() {
+        if cx.state.table().get(&role_key(role)).is_none() && home_cluster(cx).is_some() {
+            return Err(Exception::new(
+                Kind::AccessDenied,
+                format!(
+                    "The role {role:.256} does not exist. Leave it out, or ask an administrator to create it."
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// `iam:PassRole` for each role of a task.
 pub fn pass_roles(cx: &Context<'_>, roles: &Roles) -> Vec<Need> {
     let pass = |role: &str, purpose: &str| {
@@ -295,15 +305,12 @@ pub fn pass_roles(cx: &Context<'_>, roles: &Roles) -> Vec<Need> {
     let task = roles.task.iter().map(|reference| {
         let mut need = pass(reference, "task");
         if let Some(role) = Record::<Entity>::at(cx.state, &role_key(reference)) {
-            // A team that named the role before it existed was never authorized for it.
             add_users(cx, &mut need, |it| {
                 it.features()
                     .roles
                     .task
                     .as_ref()
                     .is_some_and(|named| role_key(named) == role.key)
-                    && (role.data.created_at < it.registered_at
-                        || team_author(cx.state, it).is_none())
             });
         }
         need

@@ -76,6 +76,7 @@ pub(super) use name_in;
 use quorate_services_base::access::{Need, each_named, texts};
 use quorate_services_base::context::Context;
 use quorate_services_base::operation::Operation;
+use quorate_services_base::ownership::OWNER_KEY;
 use quorate_services_base::quotas;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_base::request::{Given as _, derived_id, error, validation};
@@ -144,6 +145,18 @@ pub(super) fn needs(
                 .map(|row| &row.value.tags),
         )
     });
+    // A target belongs to its service's cluster. Only the member that the handler reads counts.
+    let member = match operation.name {
+        "DescribeScalableTargets" => "ResourceIds",
+        _ => "ResourceId",
+    };
+    let mut clusters = texts(input, member).map(|id| service_key(id).map(|it| it.cluster));
+    if !is_tagging
+        && let Some(Some(owner)) = clusters.next()
+        && clusters.all(|it| it.as_ref() == Some(&owner))
+    {
+        needs[0].keys.add(OWNER_KEY, owner.as_str());
+    }
     let sets_up = operation.name.starts_with("Put") || operation.name.starts_with("Register");
     if let Some(key) = texts(input, "ResourceId")
         .next()

@@ -207,6 +207,13 @@ pub(super) fn needs(
     operation: &Operation,
     input: &Map<String, Value>,
 ) -> Vec<Need> {
+    if operation.name == "DescribeTargetGroups"
+        && values_at(input, "Names").is_empty()
+        && let [arn] = &values_at(input, "TargetGroupArns")[..]
+        && let Some(group) = rows::key(arn)
+    {
+        return vec![Need::new(operation.action(), "*").owned(cx.state, &group)];
+    }
     if operation.name == "DescribeTargetHealth"
         && let Some(arn) = input.get("TargetGroupArn").and_then(Value::as_str)
         && let Some(group) = rows::key(arn)

@@ -25,13 +25,20 @@ type Mounts = BTreeMap<String, String>;
 
 /// `CLUSTER-SERVICE`. Two clusters can arrive at the same name, so a hash is added if another cluster owns that family.
 pub(super) fn family(state: &State, key: &ServiceKey) -> String {
-    let plain = format!("{}-{}", key.cluster, key.name);
-    match plain.parse().map(|it| ownership::of_family(state, &it)) {
-        Ok(owner) if owner.as_ref().is_none_or(|it| *it == key.cluster) => plain,
-        _ => format!(
-            "{plain:.240}{:.9}",
-            derived_id("", format!("{}/{}", key.cluster, key.name))
-        ),
+    available_family(state, key, &format!("{}-{}", key.cluster, key.name))
+}
+
+/// The name `plain`, with a hash if another cluster owns that family. Another cluster may own the name with the hash too.
+pub(crate) fn available_family(state: &State, key: &ServiceKey, plain: &str) -> String {
+    let mut name = plain.to_owned();
+    let mut seed = format!("{}/{}", key.cluster, key.name);
+    loop {
+        match name.parse().map(|it| ownership::of_family(state, &it)) {
+            Ok(owner) if owner.as_ref().is_none_or(|it| *it == key.cluster) => return name,
+            Err(_) if name != plain => return name,
+            _ => seed = derived_id("", seed),
+        }
+        name = format!("{plain:.240}{seed:.9}");
     }
 }
 

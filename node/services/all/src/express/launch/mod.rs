@@ -1,7 +1,7 @@
 //! LaunchService, which `quorate launch` and the console's form call. It registers a task definition and creates or updates an
 //! Express service in one write, and each step is authorized as the ECS call that it stands for.
 
-mod definition;
+pub(super) mod definition;
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
