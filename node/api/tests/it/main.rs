@@ -251,6 +251,8 @@ impl TestApi {
         .iter()
         .any(|name| operation.contains(name))
             && answer["imageIds"] != json!([])
+            // A private zone has no delegation set, which Route 53's model requires.
+            && answer["HostedZone"]["Config"]["PrivateZone"] != true
         {
             model.check_output(operation, &answer).unwrap();
         }

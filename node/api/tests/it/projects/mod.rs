@@ -6,8 +6,8 @@ mod random_edits;
 
 use quorate_controllers::projects::Projects;
 use quorate_controllers::{Controller as _, Observations};
-use quorate_core::balancing::ProxyStatus;
-use quorate_core::command::{ProxyReport, Verdict};
+use quorate_core::balancing::{ProxyRole, ProxyStatus};
+use quorate_core::command::{ProxyAssignment, ProxyReport, Verdict};
 use quorate_core::network::{NetworkOffer, NetworkSettings};
 use quorate_core::state::{Service, StopCode, Task};
 use quorate_responses::project::{Plan, Project, Status};
@@ -81,7 +81,8 @@ impl Site {
         let host = std::net::Ipv4Addr::new(192, 0, 2, 1);
         let capabilities = [
             "ecs.capability.task-eni",
-            "ecs.capability.docker-plugin.local",
+            "quorate.capability.volumes",
+            "quorate.capability.docker-options",
             "ecs.capability.execute-command",
             "quorate.capability.extensions",
             "quorate.capability.volume-copies",
@@ -96,6 +97,14 @@ impl Site {
         new.attributes
             .insert("quorate.address".into(), host.to_string().as_str().into());
         api.apply(Command::RegisterInstance(Box::new(new))).unwrap();
+        let assignment = ProxyAssignment {
+            instance: InstanceId::from_u128(1),
+            session: session(1),
+            role: ProxyRole::Checker,
+            ports: BTreeSet::new(),
+            is_lost: false,
+        };
+        api.apply(Command::AssignProxy(assignment)).unwrap();
         Self {
             api,
             holds_jobs: false,

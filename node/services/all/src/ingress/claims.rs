@@ -223,6 +223,7 @@ fn foreign_patterns(state: &State, route: &Route<'_>) -> Vec<String> {
 
 /// Whether the host name is generated, or is a name of the API or the registry.
 fn is_reserved(cx: &Context<'_>, host: &str) -> bool {
+    let registry = image_rows::Settings::record(cx.state).data;
     let mut domains = Balancer::list(cx.state, "")
         .map(|it| it.data.dns_name)
         .chain([Settings::of(cx.state).domain().to_owned()]);
@@ -231,7 +232,6 @@ fn is_reserved(cx: &Context<'_>, host: &str) -> bool {
         .state
         .nodes()
         .flat_map(|it| [&*it.api_address, &*it.peer_address]);
-    let registry = image_rows::Settings::record(cx.state).data;
     let configured = registry
         .host
         .iter()

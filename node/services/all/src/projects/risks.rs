@@ -362,7 +362,7 @@ impl Pass<'_> {
         let has_repositories =
             !last.repository.is_empty() && !self.specification.origin.repository.is_empty();
         let [old, new] = [&before.definition, &service.definition].map(image_name);
-        let is_built = new == service.family || old == service.name;
+        let is_built = new == service.family;
         (old != new && !is_built && !has_repositories && self.own_checkout().is_none()).then(|| {
             format!("services.{}.image: {new} would replace {old}, which was deployed from {last}. If this is another application, choose another --project-name.", service.name)
         })
