@@ -198,6 +198,16 @@ fn registering_a_revision_that_a_schedule_would_run_is_a_launch() {
         let schedule = json!({"Name": "job", "ScheduleExpression": "rate(1 hour)", "FlexibleTimeWindow": {"Mode": "OFF"}, "Target": target});
         api.call_service("scheduler", "CreateSchedule", schedule)
             .unwrap();
+        api.role("admin", only_registers.clone());
+        for (kind, name) in [("family", "web"), ("role", "admin")]
+            .into_iter()
+            .filter(|_| cluster.is_some())
+        {
+            api.own_ok(
+                "AssignOwner",
+                json!({"cluster": cluster, "kind": kind, "name": name}),
+            );
+        }
         match cluster {
             Some(_) => _ = api.sign_in_as("ci", "deployer", cluster),
             None => api.sign_in_with("ci", only_registers.clone()),

@@ -17,7 +17,6 @@ use quorate_services_base::json::text;
 use quorate_services_base::records::Record;
 use quorate_services_ecs::ecs::clusters;
 
-use super::directories::unwritten_seed;
 use super::progress::{self, Progress};
 use super::row::{Attachments, Project};
 use super::{domains, mounts, network, ports};
@@ -240,7 +239,10 @@ pub(super) fn endpoints(
         .domains
         .iter()
         .map(|(url, route)| (route.family.clone(), url.clone()));
-    let exposed = project.services(state).flat_map(|it| {
+    let remaining = project
+        .services(state)
+        .filter(|_| project.action() != Some(shown::Action::Down));
+    let exposed = remaining.flat_map(|it| {
         domains::routes_to(state, it)
             .into_iter()
             .map(|(url, _)| (it.key.name.to_string(), url))
@@ -263,13 +265,7 @@ fn warnings(state: &State, project: &Project) -> Vec<String> {
             ingress::certificate_problem(state, url)?
         ))
     });
-    let written = project
-        .work
-        .refilled
-        .iter()
-        .filter(|name| unwritten_seed(state, &project.cluster, name).is_none());
-    let of_volumes = written.map(|name| format!("A service has written to the volume {name}. If it did so before the last `up`, the volume does not have your edits."));
-    of_certificates.chain(of_volumes).collect()
+    of_certificates.collect()
 }
 
 /// What `quorate status` reports about a project. The person who submitted its newest version may not have waited for the result.

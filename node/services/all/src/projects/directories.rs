@@ -13,7 +13,7 @@ use quorate_services_base::image_rows;
 
 use super::invalid;
 use super::mounts::{has_data, volumes_of};
-use super::pass::{Flow, Pass};
+use super::pass::{Flow, Pass, Stop};
 use super::row::{History, Project};
 
 /// How long an agent may take to report the new content of a volume.
@@ -116,21 +116,43 @@ pub(super) fn resolve(
 }
 
 impl Pass<'_> {
-    /// Waits until the edited directories have arrived. An agent keeps the old content while another container is using its files.
+    /// Takes the volumes that have got their new content off the list of refills.
+    pub(super) fn record_refills(&mut self) {
+        let Project { work, cluster, .. } = &mut self.project;
+        work.refilled.retain(|name| {
+            let wanted = self
+                .specification
+                .directories
+                .get(name)
+                .and_then(|it| it.image.as_deref());
+            wanted.is_some_and(|it| {
+                unwritten_seed(self.steps.cx.state, cluster, name) != Some(digest(it))
+            })
+        });
+    }
+
+    /// Waits until the edited directories have arrived. An agent keeps the old content if a service has written to the volume since
+    /// the last report, or if another container is using its files.
     pub(super) fn confirm_refills(&mut self) -> Flow {
         let cx = self.steps.cx;
         let cluster = &self.project.cluster;
         let stale = self.project.work.refilled.iter().find_map(|name| {
-            let directory = self.specification.directories.get(name)?;
             cx.state
                 .tasks_mounting(cx.state.volume_holder(cluster, name)?, name)
                 .next()?;
-            (unwritten_seed(cx.state, cluster, name)? != digest(directory.image.as_ref()?))
-                .then_some(&directory.path)
+            self.specification.directories.get_key_value(name)
         });
-        let Some(path) = stale else {
+        let Some((name, Directory { path, .. })) = stale else {
             return Ok(());
         };
+        if unwritten_seed(cx.state, cluster, name).is_none() {
+            // The next `up` must report the edit again.
+            if let Some(checkout) = self.project.checkouts.first_mut() {
+                checkout.fingerprints.remove(name);
+            }
+            self.fail(format!("The services run, but may not have your edits of {path}, because something has written to the volume {name}. Copy single files with `quorate cp`"), None);
+            return Err(Stop::Commit);
+        }
         if cx
             .now
             .since_ms(*self.project.work.refill_awaited_at.get_or_insert(cx.now))

@@ -144,6 +144,7 @@ impl<'a> Pass<'a> {
     pub(super) fn observe(&mut self) {
         self.record_completed_jobs();
         self.project.record_volumes(self.steps.cx.state);
+        self.record_refills();
         self.enable_breakers();
     }
 
@@ -297,7 +298,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    fn fail(&mut self, reason: String, task: Option<TaskId>) {
+    pub(super) fn fail(&mut self, reason: String, task: Option<TaskId>) {
         let version = &mut self.project.versions[0];
         version.status = Status::Failed;
         version.reason = reason;

@@ -187,7 +187,17 @@ impl Pass<'_> {
             let is_same = checkouts
                 .iter()
                 .any(|it| it.fingerprints.get(&name) == Some(&directory.fingerprint));
-            (!is_same).then_some((name, directory, is_known))
+            let mut applied = self
+                .history
+                .iter()
+                .rev()
+                .skip(1)
+                .filter(|it| self.project.applied.contains(it.0));
+            let is_undone = applied
+                .next()
+                .and_then(|it| it.1.directories.get(&name))
+                .is_some_and(|it| it.fingerprint == directory.fingerprint);
+            (!is_same && !is_undone).then_some((name, directory, is_known))
         };
         volumes_of(self.selected())
             .into_keys()

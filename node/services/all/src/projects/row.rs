@@ -64,7 +64,7 @@ pub(super) struct Work {
 
     pub(super) reset: bool,
     pub(super) delete_volumes: BTreeSet<String>,
-    /// The volumes whose content is replaced by an edited directory.
+    /// The volumes whose content is yet to be replaced by an edited directory.
     pub(super) refilled: BTreeSet<String>,
     /// The services that must be restarted, on request or because a dependency was deployed. A later version takes this set over.
     pub(super) restarts: BTreeSet<String>,
