@@ -117,7 +117,17 @@ fn shared_network(assignment: &wire::Assignment, containers: &[ContainerOptions]
             .find(|name| !name.is_empty())
             .cloned()
             .unwrap_or_default(),
-        own_names: merged(containers, |one| &one.extensions.own_names),
+        // In a one-off task, the service's names must lead to the running service.
+        own_names: if assignment.service_name.is_empty()
+            && assignment
+                .containers
+                .iter()
+                .any(|one| !one.command.is_empty())
+        {
+            Vec::new()
+        } else {
+            merged(containers, |one| &one.extensions.own_names)
+        },
         docker_dns: containers.iter().any(|one| one.extensions.docker_dns),
         dns_servers: merged(containers, |one| &one.dns_servers),
         dns_search_domains: merged(containers, |one| &one.dns_search_domains),

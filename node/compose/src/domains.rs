@@ -137,7 +137,9 @@ impl Site {
         let container_port = port
             .or(targets.chain(self.exposed).min())
             .or(of_image)
-            .ok_or("the container's port is unknown; name it under `expose`")?;
+            .ok_or(
+                "the container's port is unknown; set `x-quorate.port`, or name it under `expose`",
+            )?;
         let mapping = json!({"containerPort": container_port, "protocol": "tcp"});
         let container = &mut service.definition["containerDefinitions"][0];
         if !list(container, "/portMappings").contains(&mapping) {

@@ -256,7 +256,7 @@ fn choose_name(
     let in_file = documents
         .iter()
         .rev()
-        .find_map(|it| it.value.get("name"))
+        .find_map(|it| it.value.get("name").filter(|name| !name.is_null()))
         .map(|it| variables.substitute(&it.as_str().map_or_else(|| it.to_string(), str::to_owned)))
         .transpose()?;
     let of_directory = directory

@@ -20,6 +20,20 @@ pub struct Notes {
     pub risks: BTreeSet<String>,
 }
 
+/// Whether removing at most one letter from `key` and from `x-quorate` makes them equal.
+fn is_misspelt_extension(key: &str) -> bool {
+    let own = super::domains::KEY;
+    let shortened = |text: &str| {
+        let bytes = text.to_ascii_lowercase().into_bytes();
+        let mut all = BTreeSet::from_iter(
+            (0..bytes.len()).map(|at| [&bytes[..at], &bytes[at + 1..]].concat()),
+        );
+        all.insert(bytes);
+        all
+    };
+    key.len() <= own.len() + 1 && !shortened(key).is_disjoint(&shortened(own))
+}
+
 impl Notes {
     pub(super) fn differs(&mut self, item: &Item, why: impl std::fmt::Display) {
         self.harmless.insert(item.error(why));
@@ -40,9 +54,12 @@ impl Notes {
         }
         let keys = match &item.value {
             Value::Null => return,
-            Value::Object(members) => {
-                Vec::from_iter(members.keys().filter(|key| !key.starts_with("x-")).cloned())
-            }
+            Value::Object(members) => Vec::from_iter(
+                members
+                    .keys()
+                    .filter(|key| !key.starts_with("x-") || is_misspelt_extension(key))
+                    .cloned(),
+            ),
             _ => return self.risk(&item, "expected a mapping"),
         };
         for key in keys {
@@ -51,6 +68,9 @@ impl Notes {
                     || left.value == false
                     || left.value == ""
                     || left.value.as_array().is_some_and(Vec::is_empty) => {}
+                left if key.starts_with("x-") => {
+                    self.differs(&left, "ignored, but looks like x-quorate");
+                }
                 left if key == "runtime" && left.value == "runc" => {}
                 left if HARMLESS.split(' ').any(|it| it == key) => {
                     self.differs(&left, "not applied");

@@ -474,3 +474,12 @@ fn data_that_compose_keeps_under_another_name_is_a_risk() {
     assert_eq!(project.handover_risks(&new, &engine).len(), 2);
     assert!(project.handover_risks(&BTreeSet::new(), &engine).is_empty());
 }
+
+#[test]
+fn a_misspelt_extension_gets_a_note() {
+    let text = "services: {web: {image: web, x-qourate: {port: 80}, x-other: 1}}";
+    assert_eq!(
+        project(text, &[]).unwrap().notes.in_one_line(),
+        "web.x-qourate (ignored, but looks like x-quorate)"
+    );
+}

@@ -35,6 +35,16 @@ pub(crate) struct Access {
 }
 
 impl Access {
+    /// The endpoint and the region of any subcommand.
+    pub(crate) fn of_matches(matches: &clap::ArgMatches) -> Self {
+        let flag = |id: &str| matches.try_get_one::<String>(id).ok().flatten().cloned();
+        Self {
+            endpoint_url: flag("endpoint_url"),
+            region: flag("region"),
+            ..Self::default()
+        }
+    }
+
     /// Builds an API client.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         self.client_within(Duration::MAX)

@@ -10,6 +10,7 @@ mod dev;
 mod escape;
 mod failure;
 mod help;
+mod home_cluster;
 mod id_prefix;
 mod input_file;
 mod known_nodes;
@@ -375,9 +376,9 @@ fn main() -> ExitCode {
         _ => {}
     }
     build_info::COMMIT.get_or_init(|| env!("QUORATE_COMMIT"));
-    let cli = Cli::from_arg_matches(&help::grouped(Cli::command()).get_matches())
-        .unwrap_or_else(|error| error.exit());
-    match run(cli.command) {
+    let matches = help::grouped(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    match run(cli.command).map_err(|it| home_cluster::add_hint(it, &matches)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) if failure.is_silent() => ExitCode::from(failure.code),
         Err(failure) => {

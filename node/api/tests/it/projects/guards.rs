@@ -145,3 +145,38 @@ fn a_team_s_namespace_cannot_overlap_a_hosted_zone() {
         assert!(error.message().contains("overlaps"), "{error}");
     }
 }
+
+#[test]
+fn a_database_is_not_stopped_for_a_missing_image() {
+    let mut site = Site::new();
+    let db = || database("db", "shop_data", "/data");
+    site.apply(&up("/shop", &[db()]));
+    let mut edited = db();
+    edited["definition"]["containerDefinitions"][0]["image"] =
+        json!("000000000000.dkr.ecr.us-east-1.amazonaws.com/db:177");
+    site.assert_stops(&up("/shop", &[edited]), "registry does not have");
+}
+
+#[test]
+fn a_detached_domain_is_reported() {
+    let mut site = Site::new();
+    let file = up(
+        "/shop",
+        &[service(
+            "web",
+            &json!({"portMappings": [{"containerPort": 80}]}),
+        )],
+    );
+    site.apply(&file);
+    site.api.own_ok(
+        "ExposeService",
+        json!({"service": "shop-web", "host": "shop.example"}),
+    );
+    let command = "service expose shop-web --cluster default --host 'shop.example'";
+    assert!(!site.plan(&file).drift.concat().contains(command));
+    site.api.ok(
+        "UpdateService",
+        json!({"service": "shop-web", "loadBalancers": []}),
+    );
+    assert!(site.plan(&file).drift.concat().contains(command));
+}

@@ -15,11 +15,38 @@ use crate::response::Typed;
 
 /// The port of an image that this run neither builds, pulls nor deploys.
 const ASSUMED_PORT: u16 = 80;
+const NAME_TAKEN: &str = "the project's name is taken, so choose another name with -p NAME; if that project is yours, name its cluster with --cluster";
 
 struct Image {
     name: String,
     /// The image's ports and volumes. `None` if this machine cannot read the image.
     facts: Option<quorate_agent::ImageFacts>,
+    has_pull_failed: bool,
+}
+
+impl Image {
+    /// The risk that a deployed service is stopped for an image that cannot be pulled.
+    fn outage(&self, service: &Service, before: &ecs::TaskDefinition) -> Option<String> {
+        // The draft lacks the volumes that the deployed image declares.
+        let has_own_volume = before.volumes.iter().any(|it| {
+            let labels = &it.docker_volume_configuration.labels;
+            labels
+                .get(SOURCE_LABEL)
+                .is_some_and(|it| it == IMAGE_SOURCE)
+        });
+        let stops_first = (service.stops_first || has_own_volume) && !service.is_job();
+        let is_changed = !before.container_definitions.is_empty() && !has_image(before, &self.name);
+        (self.has_pull_failed && stops_first && is_changed).then(|| {
+            format!("services.{}.image: this machine could not pull {}. The service stops before its instance pulls the image, and is down if that fails too. Check the image's name.", service.name, self.name)
+        })
+    }
+}
+
+fn has_image(definition: &ecs::TaskDefinition, name: &str) -> bool {
+    definition
+        .container_definitions
+        .iter()
+        .any(|it| it.image == name)
 }
 
 #[derive(Default)]
@@ -109,21 +136,26 @@ impl Images {
                     .build(client, &container.image, build, is_selected)
                     .await?;
                 // A new image is pulled for inspection, because the Compose file may rely on what it declares.
-                let is_new = is_unchecked
-                    || before
-                        .container_definitions
-                        .iter()
-                        .all(|it| it.image != name);
+                let is_new = is_unchecked || !has_image(before, &name);
                 let matters = service.replicas == Some(1) || !service.domains.is_empty();
-                let facts = if is_new && matters && !only_looks {
+                let (facts, has_pull_failed) = if is_new && matters && !only_looks {
                     image::inspect_or_pull(client, &name).await?
                 } else {
-                    image::inspect(client, &name).await?
+                    (image::inspect(client, &name).await?, false)
                 };
-                self.known
-                    .insert(container.image.clone(), Image { name, facts });
+                self.known.insert(
+                    container.image.clone(),
+                    Image {
+                        name,
+                        facts,
+                        has_pull_failed,
+                    },
+                );
             }
-            let Image { name, facts } = &self.known[&container.image];
+            let known = &self.known[&container.image];
+            self.risks
+                .extend(known.outage(service, before).filter(|_| is_selected));
+            let Image { name, facts, .. } = known;
             let ports = options.image_ports.get_or_insert_default();
             let Some(facts) = facts else {
                 // The instance would refuse the new task only after the old one has stopped.
@@ -167,7 +199,14 @@ impl Images {
         let intended = Intended::Cluster(self.cluster.as_deref());
         intended
             .check_repository(client, &sources.repository)
-            .await?;
+            .await
+            .map_err(|failure| {
+                if failure.to_string().contains("belongs to the cluster") {
+                    failure.next(NAME_TAKEN)
+                } else {
+                    failure
+                }
+            })?;
         if !is_selected {
             return Ok(build::existing(client, sources)
                 .await?

@@ -101,7 +101,7 @@ impl ProjectArgs {
                     Exit::NotFound,
                     format!("there is no project {}", named.written_name),
                 )
-                .next("`quorate up` deploys it, and `quorate project ls` lists the projects")
+                .next("`quorate project ls` lists the projects that your key may see, and `quorate up` deploys a new project")
             })
     }
 }
@@ -255,6 +255,13 @@ impl Scope {
         name: &str,
     ) -> Result<TargetArgs> {
         let failure = match service(client, project, name).await {
+            Ok(found) if found.is_job && found.task.is_none() => {
+                return Err(Failure::new(
+                    Exit::NotFound,
+                    format!("the project has no record of a task of the job {name}"),
+                )
+                .next("`quorate task ls --status all` lists the recent tasks"));
+            }
             Ok(found) => {
                 let mut target = self.in_cluster(&project.cluster, target_name(found));
                 target.container.get_or_insert_with(|| container_name(name));

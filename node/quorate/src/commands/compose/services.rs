@@ -101,7 +101,12 @@ pub(super) async fn list(args: &PsArgs, client_args: &ClientArgs) -> Result<()> 
         } else {
             format!("{}/{}", service.running_count, service.desired_count)
         };
-        let stage = format!("{:?}", service.stage).to_uppercase();
+        let stage = if service.is_job && service.stage == quorate_responses::project::Stage::Stable
+        {
+            "COMPLETED".to_owned()
+        } else {
+            format!("{:?}", service.stage).to_uppercase()
+        };
         let addresses = Vec::from_iter(endpoints.map(|it| it.address.as_str())).join(",");
         row![
             service.name,

@@ -133,6 +133,17 @@ impl UpArgs {
             ..Submission::default()
         };
         let plan = watch::plan(client, &submission).await?;
+        for service in selected
+            .iter()
+            .filter(|it| options.scale.contains_key(&it.name))
+        {
+            let start = format!("Autoscaling controls {},", service.family);
+            if let Some(why) = plan.drift.iter().find(|it| it.starts_with(&start)) {
+                let next =
+                    "change or turn off the service's autoscaling with `quorate service autoscale`";
+                return Err(invalid(format!("--scale: nothing was deployed. {why}")).next(next));
+            }
+        }
         Ok((submission, uploads, plan))
     }
 

@@ -92,7 +92,7 @@ impl Preview {
         }
         if !notes.harmless.is_empty() {
             print(&format!(
-                "Not applied as written: {}\n\n",
+                "Notes on the file: {}\n\n",
                 escape::value(&notes.in_one_line())
             ))?;
         }
@@ -180,10 +180,17 @@ impl ChangeArgs {
             "project": submission.name, "version": version, "notApplied": notes.all(), "risks": notes.risks,
             "changes": plan.changes, "drift": plan.drift, "endpoints": plan.endpoints,
         });
-        let lines = plan
-            .endpoints
-            .iter()
-            .map(|it| format!("{} is at {}\n", it.service, it.address));
+        let lines = plan.endpoints.iter().map(|it| {
+            let outside = it.address.split_once(".elb.internal:").map(|(_, port)| {
+                format!(" (from outside the cluster, use port {port} of an ingress machine)")
+            });
+            format!(
+                "{} is at {}{}\n",
+                it.service,
+                it.address,
+                outside.unwrap_or_default()
+            )
+        });
         show_text(client_args.output, &answer, &lines.collect::<String>())
     }
 }
@@ -319,8 +326,10 @@ impl Watcher<'_> {
                 .iter()
                 .filter(|it| (Stage::Pending..Stage::Stable).contains(&it.stage)),
         );
-        let awaited = project.waiting_for.as_deref().unwrap_or("its next step");
-        let other = format!("the cluster waits for {awaited}");
+        let other = project.waiting_for.as_ref().map_or_else(
+            || "the cluster is applying the change".to_owned(),
+            |it| format!("the cluster waits for {it}"),
+        );
         let mut lines = Vec::from_iter(busy.iter().map(|it| (&it.family, it.detail.as_str())));
         if lines.is_empty() || project.waiting_for.is_some() {
             lines.push((&project.name, &other));

@@ -184,27 +184,33 @@ pub(super) async fn inspect(
     Ok(Box::pin(quorate_agent::inspect_image(&Default::default(), image)).await)
 }
 
+/// Also returns whether this machine has an engine that tried to pull the image and failed.
 pub(super) async fn inspect_or_pull(
     client: &Client,
     image: &str,
-) -> Result<Option<quorate_agent::ImageFacts>, Failure> {
+) -> Result<(Option<quorate_agent::ImageFacts>, bool), Failure> {
+    let docker = |words: &[&str]| {
+        std::process::Command::new("docker")
+            .args(words)
+            .output()
+            .is_ok_and(|it| it.status.success())
+    };
+    let mut has_pull_failed = false;
     let mut facts = inspect(client, image).await?;
     if facts.is_none() && !is_in_registry(client, image).await? {
         push::progress(
             &format!("pulling {image:?} to read its ports and volumes"),
             true,
         );
-        let _ = std::process::Command::new("docker")
-            .args(["pull", "--quiet", "--", image])
-            .output();
+        has_pull_failed = !docker(&["pull", "--quiet", "--", image]) && docker(&["version"]);
         facts = inspect(client, image).await?;
     }
     if facts.is_none() {
         super::logs::warn(&format!(
-            "this machine cannot read {image}, so name its port and its volumes yourself"
+            "this machine cannot read {image}, so the ports and volumes that the image declares are unknown; check the image's name"
         ));
     }
-    Ok(facts)
+    Ok((facts, has_pull_failed))
 }
 
 async fn list(client: &Client, only: Option<String>, output: Format) -> Result<(), Failure> {

@@ -116,6 +116,7 @@ impl LaunchArgs {
         }
         let mut facts = image::inspect_or_pull(client, &image)
             .await?
+            .0
             .unwrap_or_default();
         if facts.local_id.take_if(|_| !is_dev).is_some() {
             image = format!(

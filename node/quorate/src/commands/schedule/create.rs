@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::Source;
 use crate::commands::logs::warn;
-use crate::commands::task::Overrides;
+use crate::commands::task::{Overrides, network_of};
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 
@@ -49,6 +49,9 @@ pub(crate) struct CreateArgs {
     /// How long a run waits for free capacity, from 1m to 24h
     #[arg(long, value_name = "SPAN", default_value = "24h")]
     deadline: SignedDuration,
+    /// For an awsvpc definition: use the subnets and security groups that this service has now
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["subnet", "security_group"])]
+    network_of: Option<String>,
     /// Subnet of an awsvpc task (repeatable)
     #[arg(long, value_name = "ID")]
     subnet: Vec<String>,
@@ -94,10 +97,12 @@ impl CreateArgs {
             Some(json!({"key": format!("quorate:{name}"), "value": value.as_ref()?}))
         });
         let mut parameters = json!({"TaskDefinitionArn": arn.rsplit_once(':').filter(|_| is_family).map_or(arn, |(family, _)| family), "Tags": tags.collect::<Vec<_>>()});
-        if (definition.network_mode == "awsvpc") == self.subnet.is_empty() {
+        if (definition.network_mode == "awsvpc")
+            == (self.subnet.is_empty() && self.network_of.is_none())
+        {
             return Err(Failure::new(
                 Exit::Failed,
-                "a task definition with the network mode awsvpc needs --subnet, and other network modes do not allow it",
+                "a task definition with the network mode awsvpc needs --subnet or --network-of SERVICE, and other network modes allow neither",
             ));
         }
         if needs_fargate(definition, Some(cluster)) {
@@ -141,10 +146,17 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
             format!("there is no cluster {}", args.cluster),
         ));
     }
-    let (expression, parameters) = (
-        args.expression()?,
-        args.ecs_parameters(&definition, &cluster)?,
-    );
+    let expression = args.expression()?;
+    let mut parameters = args.ecs_parameters(&definition, &cluster)?;
+    if let Some(service) = &args.network_of {
+        let network = network_of(client, &args.cluster, service).await?;
+        for (from, to) in [("subnets", "Subnets"), ("securityGroups", "SecurityGroups")] {
+            let ids = &network["awsvpcConfiguration"][from];
+            if ids.get(0).is_some() {
+                parameters["NetworkConfiguration"]["awsvpcConfiguration"][to] = ids.clone();
+            }
+        }
+    }
     let mut target = json!({"Arn": cluster.cluster_arn, "EcsParameters": parameters, "RetryPolicy": {"MaximumEventAgeInSeconds": args.deadline.as_secs()}});
     if let Some(overrides) = args
         .overrides

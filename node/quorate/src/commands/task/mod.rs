@@ -365,7 +365,11 @@ fn arns(tasks: &[WithJson<ecs::Task>]) -> Vec<String> {
     tasks.iter().map(|task| task.task_arn.clone()).collect()
 }
 
-async fn network_of(client: &Client, cluster: &str, service: &str) -> Result<Value, Failure> {
+pub(super) async fn network_of(
+    client: &Client,
+    cluster: &str,
+    service: &str,
+) -> Result<Value, Failure> {
     let mut found: ecs::DescribeServicesResponse = client
         .call(
             "DescribeServices",

@@ -65,6 +65,25 @@ fn target_type(is_awsvpc: bool) -> TargetType {
     }
 }
 
+fn group_name(service: &ServiceKey, arn: &str, kind: TargetType, port: u16) -> String {
+    unique_name(service.name.as_str(), &format!("{arn} {kind} {port}"))
+}
+
+/// The target groups that were created to expose a service, whether or not the service still has them.
+pub(crate) fn groups_named_for(
+    steps: &Steps<'_>,
+    service: &ServiceKey,
+) -> Vec<Record<TargetGroup>> {
+    let arn = steps.cx.arn_scope.service(service);
+    let sample = unique_name(service.name.as_str(), "");
+    Record::<TargetGroup>::list(&steps.state, sample.trim_end_matches(|it| it != '-'))
+        .filter(|it| {
+            it.data.target_group_name
+                == group_name(service, &arn, it.data.target_type, it.data.port)
+        })
+        .collect()
+}
+
 impl Backend<'_> {
     /// The route takes the address from the service's other target groups, except from those in `kept`.
     pub(super) fn expose(
@@ -74,18 +93,18 @@ impl Backend<'_> {
         kept: &[&str],
     ) -> Result<String, Exception> {
         let arn = steps.cx.arn_scope.service(self.service);
-        let name_of = |kind: TargetType, port: u16| {
-            unique_name(self.service.name.as_str(), &format!("{arn} {kind} {port}"))
-        };
-        let name = name_of(target_type(self.is_awsvpc), self.container_port);
+        let name = group_name(
+            self.service,
+            &arn,
+            target_type(self.is_awsvpc),
+            self.container_port,
+        );
         let balancer = listeners::balancer(steps, false)?;
         let group = self.target_group(steps, &name)?;
         let replaces = Vec::from_iter(
-            Record::<TargetGroup>::list(&steps.state, name.trim_end_matches(|it| it != '-'))
-                .filter(|it| {
-                    it.data.target_group_name == name_of(it.data.target_type, it.data.port)
-                        && self.may_use(steps, it)
-                })
+            groups_named_for(steps, self.service)
+                .into_iter()
+                .filter(|it| self.may_use(steps, it))
                 .map(|it| it.data.target_group_arn)
                 .filter(|it| !kept.contains(&it.as_str())),
         );

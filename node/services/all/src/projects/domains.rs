@@ -35,6 +35,40 @@ pub(super) fn routes_to(state: &State, service: &state::Service) -> Vec<(String,
 }
 
 impl Pass<'_> {
+    /// Reports the service's URLs that the file does not set, including those whose target group the service has lost.
+    pub(super) fn note_other_routes(&mut self, service: &state::Service) {
+        let ServiceKey { cluster, name } = &service.key;
+        let attached = routes_to(&self.steps.state, service);
+        for (url, _) in &attached {
+            if !self.project.domains.contains_key(url) {
+                self.drift.push(format!(
+                    "{name} is also served at {url}, which the file does not set. That URL is kept."
+                ));
+            }
+        }
+        for group in ingress::groups_named_for(&self.steps, &service.key) {
+            for url in ingress::urls_of(&self.steps.state, &group.data.target_group_arn) {
+                let is_lost = !self.project.domains.contains_key(&url)
+                    && attached.iter().all(|it| it.0 != url);
+                let Some(address) = ingress::Address::parse(&url).filter(|_| is_lost) else {
+                    continue;
+                };
+                let tls = if address.has_tls { " --tls" } else { "" };
+                // A route without a host name is shown with the DNS name of the balancer.
+                let host = if address.host.ends_with(".elb.internal") {
+                    String::new()
+                } else {
+                    format!(" --host '{}'", address.host)
+                };
+                let flags = format!(
+                    "{host}{tls} --port {} --container-port {}",
+                    address.port, group.data.port
+                );
+                self.drift.push(format!("{url} no longer reaches {name}. To restore it, run `quorate service expose {name} --cluster {cluster}{flags}`."));
+            }
+        }
+    }
+
     pub(super) fn remove_domain(&mut self, url: &str, group: &str) {
         if ingress::urls_of(&self.steps.state, group)
             .iter()

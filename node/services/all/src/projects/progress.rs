@@ -195,6 +195,28 @@ pub(super) fn of_service(
         tasks(cx, service, primary.id)
             .filter(|it| it.last == TaskStatus::Running && !it.must_stop()),
     );
+    let absent_machine = |task: &Task| {
+        cx.state
+            .instance(&task.instance)
+            .filter(|it| !it.connected || task.lost_at.is_some())
+    };
+    let reachable = running
+        .iter()
+        .filter(|it| absent_machine(it).is_none())
+        .count();
+    if (reachable as u64) < service.spec.desired_count
+        && let Some(machine) = tasks(cx, service, primary.id)
+            .filter(|it| it.last != TaskStatus::Stopped)
+            .find_map(absent_machine)
+    {
+        return Progress::new(
+            Stage::Pending,
+            format!(
+                "the cluster has lost contact with a task on the machine {}",
+                machine.hostname
+            ),
+        );
+    }
     if (running.len() as u64) < service.spec.desired_count {
         return Progress::new(
             Stage::Pending,

@@ -41,6 +41,7 @@ impl Pass<'_> {
         let mut is_changed = false;
         for service in self.selected() {
             let wanted = self.wanted(service)?;
+            super::validate::new_images(self.steps.cx, &self.project.name, service, &wanted)?;
             if is_up && !wanted.running.is_null() {
                 risks.extend(self.blanked_values(service, &wanted));
                 risks.extend(self.emptied_mounts(&wanted));
@@ -212,7 +213,7 @@ impl Pass<'_> {
             is_known,
         ) {
             (true, true) if !directory.fingerprint.is_empty() => Some(format!(
-                "volumes: {} has changed on this machine, but is not sent, because that could overwrite what a service wrote to the volume {name}. Copy single files with `quorate cp`. If no service needs to write there, mount the path with :ro.",
+                "volumes: the path {} has changed on this machine, but is not sent, because that could overwrite what a service wrote to the volume {name}. Copy single files with `quorate cp`. If no service needs to write there, mount the path with :ro.",
                 directory.path
             )),
             (false, false) => Some(format!(

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::definition::document;
 use super::pass::{Flow, Pass};
 use super::row::Member;
-use super::{domains, groups, invalid, mounts};
+use super::{groups, invalid, mounts};
 use crate::ingress::{self, Backend};
 
 /// The health check grace period. It is long because Compose never stops a container for starting slowly.
@@ -229,14 +229,7 @@ impl Pass<'_> {
             details.push("the tasks are replaced".to_owned());
             body["forceNewDeployment"] = true.into();
         }
-        for (url, _) in domains::routes_to(&self.steps.state, found) {
-            if !self.project.domains.contains_key(&url) {
-                self.drift.push(format!(
-                    "{} is also served at {url}, which the file does not set. That URL is kept.",
-                    service.family
-                ));
-            }
-        }
+        self.note_other_routes(found);
         self.keep_reachable(found, &body)?;
         if body == json!({}) {
             return Ok(());
@@ -294,7 +287,12 @@ impl Pass<'_> {
         )
         .is_some()
         {
-            self.drift.push(format!("Autoscaling has set the number of replicas of {name} to {now}. That number is kept."));
+            self.drift.push(if service.sets_replicas {
+                // `quorate up --scale` looks for the words before the comma.
+                format!("Autoscaling controls {name}, so the requested number of replicas ({of_file}) is not applied. The number stays at {now}.")
+            } else {
+                format!("Autoscaling has set the number of replicas of {name} to {now}. That number is kept.")
+            });
             return None;
         }
         // As in Compose, `up` starts a service that was stopped or has completed.

@@ -6,11 +6,15 @@ use quorate_aws::exception::Exception;
 use quorate_core::image_use::split_image;
 use quorate_resources::extensions::PORTS_MAX;
 use quorate_responses::project::{SERVICES_MAX, Service, Specification};
+use quorate_services_base::access;
 use quorate_services_base::context::Context;
 use quorate_services_base::image_rows;
+use quorate_services_base::json::{items, text};
 use quorate_services_base::request::check_size;
 use quorate_services_ecs::ecs::unsupported;
 use quorate_services_identity::task_secrets;
+use quorate_services_images::ecr::access::needs_to_pull;
+use quorate_services_images::ecr::names::ImageName;
 
 use super::row::Project;
 use super::{definition, invalid, uploads};
@@ -219,4 +223,37 @@ pub(super) fn missing_upload(
         .find(is_missing)
         .or(secret)
         .map(str::to_owned)
+}
+
+/// Refuses to stop a service for an image that the cluster's registry lacks. [`missing_upload`] checks the project's own builds.
+pub(super) fn new_images(
+    cx: &Context<'_>,
+    project: &str,
+    service: &Service,
+    wanted: &definition::Wanted,
+) -> Result<(), Exception> {
+    let running = items(&wanted.running["containerDefinitions"]);
+    if !service.stops_first || service.is_job() || running.is_empty() {
+        return Ok(());
+    }
+    for container in items(&wanted.definition["containerDefinitions"]) {
+        let image = text(&container["image"]);
+        let is_missing = ImageName::in_registry(cx.state, cx.arn_scope, image).is_some_and(|it| {
+            !it.repository.starts_with(&uploads::builds_prefix(project))
+                && image_rows::image(cx.state, it.repository, it.reference).is_none()
+        });
+        // Only a caller who may pull from a repository learns which tags it has.
+        if is_missing
+            && running.iter().all(|it| it["image"] != image)
+            && needs_to_pull(cx.state, cx.arn_scope, image)
+                .into_iter()
+                .all(|need| access::check(cx, need).is_ok())
+        {
+            return Err(invalid(format!(
+                "services.{}.image: the cluster's registry does not have {image:.500}, so the service would stop and not start again. Push the image, or correct its name.",
+                service.name
+            )));
+        }
+    }
+    Ok(())
 }
