@@ -24,7 +24,7 @@ for name, instance in zip("ab", ecs.list_container_instances()["containerInstanc
     ecs.register_task_definition(
         family=family,
         networkMode="awsvpc",
-        containerDefinitions=[{"name": name, "image": "quorate-test/previous", "command": ["sleep", "999"], "memory": 16}],
+        containerDefinitions=[{"name": name, "image": "quorate-test/previous", "command": ["sleep", "999"], "memory": 128}],
         volumes=[{"name": "data", "host": {"sourcePath": SHARED.name}}],
         placementConstraints=[{"type": "memberOf", "expression": f"attribute:place == {name}"}],
     )

@@ -170,6 +170,14 @@ impl<'a> Pass<'a> {
         }
         kept.iter()
             .for_each(|path| merge::copy(&running, &mut definition, path));
+        if let (Some(path), Err(error)) = (kept.first(), normalized(cx, &definition)) {
+            return Err(invalid(format!(
+                "services.{}: the file conflicts with settings that were made outside it, such as {}. Drop those settings with --reset. {}",
+                service.name,
+                merge::name(path),
+                error.message()
+            )));
+        }
         let differs = |other: &Members, path: &Path| other.get(path) != now.get(path);
         let has_drifted = |path: &&Path| {
             path[0] != "volumes" && earlier.iter().chain([&next]).all(|it| differs(it, path))

@@ -10,7 +10,7 @@ const INSTALL: &str = r#"
 $REPOSITORY/deploy/package --binary quorate --out dist --version 1 --only deb
 for n in 1 2 3; do ssh root@10.0.0.$n 'cat >/tmp/quorate.deb && dpkg -i /tmp/quorate.deb' <dist/*.deb; done
 token() { grep -o "qrt1\S*$1\S*" | sed -n 1p; }
-node_token=$(ssh root@10.0.0.1 quorate init --healthy-after 3s | token node-)
+node_token=$(ssh root@10.0.0.1 quorate init --healthy-after 3s | token '[.]node[.]')
 for n in 2 3; do ssh root@10.0.0.$n quorate join $node_token; done
 ssh root@10.0.0.1 cat /var/lib/quorate/server/ca.pem >ca.pem
 ssh root@10.0.0.1 grep ACCESS_KEY /var/lib/quorate/server/first-access-key >admin.key
