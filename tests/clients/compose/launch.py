@@ -40,7 +40,7 @@ command = ["--", "sh", "-c", "echo -n x >>/data/index.html; exec httpd -f -h /da
 assert launch(IMAGE, "--volume=/data", "--tls", "--host=a.test", *command) == "https://a.test"
 assert launch(IMAGE, "--host=b.test", *command) == "https://b.test"
 assert launch(IMAGE, "--tls=false", *command) == "http://b.test"
-assert get("http://127.0.0.1", "b.test") == "xx", "the volume stays without its flag"
+assert get("http://127.0.0.1", "b.test") == "xxx", "the volume stays without its flag"
 assert "already leads" in launch(IMAGE, "--name=other", "--host=b.test", code=1)
 assert "CannotPullContainerError" in launch("127.0.0.1:1/missing", code=1)
 
