@@ -72,10 +72,18 @@ def tokens():
     smuggled = requests.post(ENDPOINT, data=[("Action", "AssumeRoleWithWebIdentity"), ("Action", "GetCallerIdentity")], timeout=30)
     assert smuggled.status_code == 400, smuggled.text
     deadline = time.time() + 30
-    while "Token expired" not in (audit := quorate("audit", "--output", "json")):
-        assert time.time() < deadline, audit
-        time.sleep(0.2)
-    assert "signature" in audit and "repo:stranger/web" in audit and signature not in audit, audit
+    audited = [
+        ("Token expired", "ExpiredTokenException", issuer.token(exp=int(time.time()) - 600)),
+        ("signature", "InvalidIdentityToken", good),
+        ("repo:stranger/web", "AccessDenied", issuer.token(sub="repo:stranger/web")),
+    ]
+    for text, code, token in audited:
+        while text not in (audit := quorate("audit", "--output", "json")):
+            assert time.time() < deadline, audit
+            # The audit log records only ten denials a second, and the calls above can exceed that.
+            refused(code, assume, token=token)
+            time.sleep(0.2)
+        assert signature not in audit, audit
 
 
 def a_pinned_certificate_outside_the_chain_and_keys_by_hand():

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::Millis;
-use quorate_core::documents::{Document, Tag};
 use quorate_core::ids::{DefinitionId, Family};
 use quorate_core::state::TaskDefinition;
 
@@ -28,7 +26,7 @@ impl Registrations {
     fn on_step(&mut self, step: &Step, context: &mut Context<'_>) {
         for id in &step.touched.definitions {
             match (step.before.definition(id), step.after.definition(id)) {
-                (Some(before), Some(after)) if origin(before) != origin(after) => {
+                (Some(before), Some(after)) if !is_same_registration(before, after) => {
                     context.broken(None, format!("{id} was registered twice"));
                 }
                 (Some(_), _) => {}
@@ -63,9 +61,11 @@ impl Registrations {
     }
 }
 
-/// The fields of a revision that are fixed at registration.
-fn origin(one: &TaskDefinition) -> (&Document, &[Tag], Millis) {
-    (&one.document, &one.tags, one.registered_at)
+/// Whether the revision still has what it was registered with. Tags can be added later, as when a project's job completes.
+fn is_same_registration(before: &TaskDefinition, after: &TaskDefinition) -> bool {
+    before.document == after.document
+        && before.registered_at == after.registered_at
+        && before.tags.iter().all(|it| after.tags.contains(it))
 }
 
 #[cfg(test)]

@@ -201,6 +201,11 @@ impl UpArgs {
             .await?;
             Box::pin(images.prepare(client, draft, service, &before, options)).await?;
         }
+        let risks = images.risks.iter().cloned().collect();
+        self.check(&Notes {
+            risks,
+            ..Notes::default()
+        })?;
         Ok(images)
     }
 }

@@ -100,7 +100,9 @@ fn check_launches(
             Command::UpdateService(new) => (&new.key, new.deploy.as_ref(), Some(&new.spec)),
             Command::CreateTaskSet(new) => (&new.service, Some(&new.deploy), None),
             Command::RegisterDefinition { .. } if ownership::home_cluster(cx).is_some() => {
-                return check_roles_exist(cx, &Roles::of(input()?.object()));
+                let input = input()?;
+                check_roles_exist(cx, &Roles::of(input.object()))?;
+                return timed::check(cx, operation, || Ok(input), command);
             }
             other => return timed::check(cx, operation, input, other),
         },
