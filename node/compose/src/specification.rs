@@ -22,8 +22,7 @@ const ENTRIES_MAX: usize = 1_000_000;
 /// owners, `.git`, and all modes except whether a file is executable.
 fn hashes(path: &Path, seed: Option<&Seed>) -> io::Result<[String; 2]> {
     let finish = |it: Sha256| hex::encode(&it.finalize()[..16]);
-    let owner_and_mode =
-        |it: &std::fs::Metadata| format!("{} {} {}\0", it.uid(), it.gid(), it.mode());
+    let owner_and_mode = |it: &fs::Metadata| format!("{} {} {}\0", it.uid(), it.gid(), it.mode());
     let mut permissions = Sha256::new();
     permissions.update(
         path.metadata()

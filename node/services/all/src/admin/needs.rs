@@ -13,7 +13,6 @@ use serde_json::{Map, Value};
 
 pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
     let member = |name| texts(input, name).next().unwrap_or_default();
-    let user = member("userName");
     let cluster = || {
         cx.arn_scope
             .parse_cluster(member("cluster"))
@@ -22,21 +21,6 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
     };
     let mut needs = crate::ecs_operations::needs::of(cx, operation, input);
     match operation.name {
-        "CreateAccessKey" if EntityKind::User.get(cx.state, user).is_some() => {
-            needs.push(on_user(cx, "CreateAccessKey", user));
-        }
-        "CreateAccessKey" => needs.extend(new_administrator(cx, user)),
-        "UpdateAccessKey" | "DeleteAccessKey" | "ExpireAccessKey" => {
-            let key = cx.state.access_key(member("accessKeyId"));
-            needs.push(on_user(
-                cx,
-                &operation.name.replace("Expire", "Update"),
-                key.map_or("*", |key| &key.user),
-            ));
-        }
-        "CreateLimitedUser" => {
-            needs.extend(["CreateUser", "PutUserPolicy"].map(|action| on_user(cx, action, user)));
-        }
         "CreateJoinToken" if member("role") == "agent" => {
             let cluster = cluster();
             needs.push(on_cluster(cx, "ecs:RegisterContainerInstance", &cluster));
@@ -91,9 +75,38 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         )),
         // A node holds the key file, which gives it every permission.
         "CreateJoinToken" | "InviteNode" | "JoinNode" => needs.extend(new_administrator(cx, "*")),
-        _ => {}
+        _ => add_user_needs(cx, operation, input, &mut needs),
     }
     needs
+}
+
+/// Adds the IAM actions that an operation on access keys or users stands for.
+fn add_user_needs(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+    needs: &mut Vec<Need>,
+) {
+    let member = |name| texts(input, name).next().unwrap_or_default();
+    let user = member("userName");
+    match operation.name {
+        "CreateAccessKey" if EntityKind::User.get(cx.state, user).is_some() => {
+            needs.push(on_user(cx, "CreateAccessKey", user));
+        }
+        "CreateAccessKey" => needs.extend(new_administrator(cx, user)),
+        "UpdateAccessKey" | "DeleteAccessKey" | "ExpireAccessKey" => {
+            let key = cx.state.access_key(member("accessKeyId"));
+            needs.push(on_user(
+                cx,
+                &operation.name.replace("Expire", "Update"),
+                key.map_or("*", |key| &key.user),
+            ));
+        }
+        "CreateLimitedUser" => {
+            needs.extend(["CreateUser", "PutUserPolicy"].map(|action| on_user(cx, action, user)));
+        }
+        _ => {}
+    }
 }
 
 fn sets_backup_commands(input: &Map<String, Value>) -> bool {

@@ -69,6 +69,27 @@ pub fn authorize(
     Ok(Authorized(intent))
 }
 
+fn check_run(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: impl FnOnce() -> Result<Input, Exception>,
+    ask: &quorate_core::run_request::RunTaskRequest,
+) -> Result<(), Exception> {
+    let launch = Launch {
+        is_fargate: is_fargate(&ask.launch_type, ask.strategy.iter().map(|it| &it.provider)),
+        ..Launch::new(
+            definition(cx, &ask.definition)?,
+            ask.overrides_document.object(),
+            &ask.cluster,
+        )
+    };
+    launch.check_new(cx, operation, input)?;
+    // The creator of a schedule chose its security groups, and was authorized for them at that time.
+    let is_scheduled = cx.caller.access_key_id.is_empty() && cx.caller.context.owner.is_none();
+    let groups = sharing::groups_of(&ask.network);
+    launch.check_surroundings(cx, groups.iter().filter(|_| !is_scheduled))
+}
+
 fn check_launches(
     cx: &Context<'_>,
     operation: &Operation,
@@ -76,25 +97,7 @@ fn check_launches(
     intent: &Intent,
 ) -> Result<(), Exception> {
     let (key, deploy, spec) = match intent {
-        Intent::Run { ask, .. } => {
-            let launch = Launch {
-                is_fargate: is_fargate(
-                    &ask.launch_type,
-                    ask.strategy.iter().map(|it| &it.provider),
-                ),
-                ..Launch::new(
-                    definition(cx, &ask.definition)?,
-                    ask.overrides_document.object(),
-                    &ask.cluster,
-                )
-            };
-            launch.check_new(cx, operation, input)?;
-            // The creator of a schedule chose its security groups, and was authorized for them at that time.
-            let is_scheduled =
-                cx.caller.access_key_id.is_empty() && cx.caller.context.owner.is_none();
-            let groups = sharing::groups_of(&ask.network);
-            return launch.check_surroundings(cx, groups.iter().filter(|_| !is_scheduled));
-        }
+        Intent::Run { ask, .. } => return check_run(cx, operation, input, ask),
         Intent::Change(command) | Intent::ChangeSome { command, .. } => match command {
             Command::CreateService(new) => (&new.key, new.deploy.as_ref(), Some(&new.spec)),
             Command::UpdateService(new) => (&new.key, new.deploy.as_ref(), Some(&new.spec)),

@@ -269,18 +269,8 @@ impl Draft {
             Action::Up => {
                 validate::size(&specification)?;
                 validate::services(cx, project, &specification)?;
-                let mut disabled = specification
-                    .disabled
-                    .iter()
-                    .filter(|_| submission.only.is_empty());
-                if let Some(name) = disabled.find(|it| {
-                    project
-                        .service(cx.state, it)
-                        .is_some_and(|it| project.has(it) && it.spec.desired_count > 0)
-                }) {
-                    return Err(invalid(format!(
-                        "The service {name} exists, and none of its profiles is enabled. Keep it with --profile, or remove it from the file."
-                    )));
+                if submission.only.is_empty() {
+                    validate::profiles(cx, project, &specification)?;
                 }
             }
             Action::Rollback => {

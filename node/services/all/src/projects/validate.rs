@@ -257,3 +257,22 @@ pub(super) fn new_images(
     }
     Ok(())
 }
+
+/// Refuses to remove a running service just because `--profile` was forgotten.
+pub(super) fn profiles(
+    cx: &Context<'_>,
+    project: &Project,
+    specification: &Specification,
+) -> Result<(), Exception> {
+    let mut disabled = specification.disabled.iter();
+    if let Some(name) = disabled.find(|it| {
+        project
+            .service(cx.state, it)
+            .is_some_and(|it| project.has(it) && it.spec.desired_count > 0)
+    }) {
+        return Err(invalid(format!(
+            "The service {name} exists, and none of its profiles is enabled. Keep it with --profile, or remove it from the file."
+        )));
+    }
+    Ok(())
+}

@@ -105,11 +105,8 @@ fn two_teams_run_their_projects_and_an_up_outlives_its_cli_and_the_leader() {
         ("down -p shop", "Another cluster"),
         ("secret rm compose/shop/secrets/password", "not authorized"),
     ] {
-        let refusal = shell.run(&format!("as forum {command} || true"));
-        assert!(
-            refusal.contains(why) && refusal.contains("error"),
-            "{command}: {refusal}"
-        );
+        let refusal = shell.run(&format!("if as forum {command}; then false; fi"));
+        assert!(refusal.contains(why), "{command}: {refusal}");
     }
     assert!(shell.run("page shop").starts_with("secret of shop"));
 }
