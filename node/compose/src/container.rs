@@ -1,6 +1,6 @@
 //! Translates a Compose service's container settings into an ECS container definition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
@@ -15,7 +15,7 @@ const TASK_CPU_MIN: u64 = 128;
 impl Reader {
     pub(super) fn container(&mut self, name: &str, item: &mut Item) -> Result<Value> {
         let image = self.image(name, item)?;
-        let mut container = json!({"name": name.replace('.', "-"), "image": image, "essential": true, "environment": self.environment(item)?});
+        let mut container = json!({"name": name.replace('.', "-"), "image": image, "essential": true, "environment": self.environment(name, item)?});
         for (key, member) in [
             ("user", "user"),
             ("working_dir", "workingDirectory"),
@@ -115,10 +115,12 @@ impl Reader {
             .collect::<Result<BTreeMap<_, _>>>()?;
         let mut all = BTreeMap::new();
         for mut file in files.items() {
-            let (path, is_raw) = (
-                self.local_path(&file.take("path").required()?),
-                file.take("format").value == "raw",
-            );
+            let path = self.local_path(&file.take("path").required()?);
+            let format = file.take("format");
+            let is_raw = format.value == "raw";
+            if !is_raw && !format.value.is_null() && format.value != "" {
+                return Err(format.error("the only format is raw; omit it for the dotenv format"));
+            }
             if file.take("required").is_not_false()? || path.exists() {
                 let (text, mut scope) = (
                     read_text(&path).map_err(|why| file.error(why))?,
@@ -137,9 +139,11 @@ impl Reader {
                     all.extend(
                         text.lines()
                             .map(str::trim_start)
-                            .filter(|it| !it.starts_with('#'))
-                            .filter_map(|it| it.split_once('='))
-                            .map(|(name, value)| (name.to_owned(), value.to_owned())),
+                            .filter(|it| !it.is_empty() && !it.starts_with('#'))
+                            .filter_map(|line| match line.split_once('=') {
+                                Some((name, value)) => Some((name.to_owned(), value.to_owned())),
+                                None => Some((line.to_owned(), scope.pass_through(line)?)),
+                            }),
                     );
                 } else {
                     all = scope
@@ -158,8 +162,18 @@ impl Reader {
             .collect())
     }
 
-    fn environment(&mut self, item: &mut Item) -> Result<Value> {
-        let all = self.assignments(item.take("env_file"), item.take("environment"))?;
+    fn environment(&mut self, service: &str, item: &mut Item) -> Result<Value> {
+        let written = item.take("environment");
+        let all = self.assignments(item.take("env_file"), written.clone())?;
+        let mut from_files = BTreeSet::from_iter(all.keys().cloned());
+        for (name, _) in written.entries()? {
+            from_files.remove(&name);
+        }
+        if !from_files.is_empty() {
+            self.project
+                .env_file_keys
+                .insert(service.replace('.', "-"), from_files);
+        }
         Ok(all
             .into_iter()
             .filter_map(|(name, value)| Some(json!({"name": name, "value": value?})))

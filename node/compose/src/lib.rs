@@ -108,6 +108,7 @@ pub struct Project {
     docker_volumes: BTreeMap<String, String>,
     origin: Origin,
     variables: BTreeMap<String, Variable>,
+    env_file_keys: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Project {

@@ -304,12 +304,14 @@ impl Reader {
                 .entry(service.name.clone())
                 .or_default()
                 .push((name.to_owned(), alias.to_lowercase()));
-            service.depends_on.push(Dependency {
-                name: name.to_owned(),
-                condition: Condition::Started,
-                is_required: true,
-                restarts: false,
-            });
+            if service.depends_on.iter().all(|it| it.name != name) {
+                service.depends_on.push(Dependency {
+                    name: name.to_owned(),
+                    condition: Condition::Started,
+                    is_required: true,
+                    restarts: true,
+                });
+            }
         }
         Ok(())
     }

@@ -223,6 +223,7 @@ impl Project {
             networks: self.networks.clone(),
             directories: seeded.chain(empty).collect(),
             variables: self.variables.clone(),
+            env_file_keys: self.env_file_keys.clone(),
         }
     }
 

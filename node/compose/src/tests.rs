@@ -114,6 +114,16 @@ secrets: {key: {file: key.txt}}
 }
 
 #[test]
+fn the_specification_names_the_keys_from_env_files() {
+    let text = "services: {my.web: {image: i, env_file: web.env, environment: [MODE=live]}}";
+    let found = project(text, &[("web.env", "TOKEN=1\nMODE=test\n")]).unwrap();
+    assert_eq!(
+        json!(found.specification("laptop").env_file_keys),
+        json!({"my-web": ["TOKEN"]})
+    );
+}
+
+#[test]
 fn what_is_not_applied_is_harmless_or_a_risk() {
     let text = r#"
 services:
@@ -404,6 +414,8 @@ services:
             "{more}"
         );
     }
+    let block = with("      R.c.rule: |\n        Host(`c.test`)\n        || Host(`d.test`)\n");
+    assert_eq!(urls(&block).len(), 4);
     let published = with("    ports: ['80:3000']");
     assert!(urls(&published).is_empty() && published.notes.risks.is_empty());
 }

@@ -45,6 +45,7 @@ fn hosts(rule: &str) -> Option<Vec<String>> {
     let mut all = Vec::new();
     for matcher in rule.split("||") {
         let names = matcher
+            .trim()
             .trim_start_matches([' ', '('])
             .trim()
             .strip_prefix("host(")?

@@ -52,6 +52,8 @@ def tokens():
     ]
     wrong = [{"aud": "other"}, {"aud": None}, {"exp": None}, {"sub": None}, {"nbf": int(time.time()) + 600}, {"iss": issuer.url + "/other"}]
     wrong += [{"iat": None}, {"events": {"http://schemas.openid.net/event/backchannel-logout": {}}}]
+    wrong += [{"azp": "console", "aud": aud} for aud in (None, [], 7)] + [{"azp": ["other", "console"]}]
+    assume(issuer.token(azp="console", aud="other"))
     for token in forged + [issuer.token(**claims) for claims in wrong]:
         refused("InvalidIdentityToken", assume, token=token)
     refused("ExpiredTokenException", assume, token=issuer.token(exp=int(time.time()) - 600))
@@ -84,6 +86,26 @@ def tokens():
             refused(code, assume, token=token)
             time.sleep(0.2)
         assert signature not in audit, audit
+
+
+def exclusions_apply_to_withheld_and_unverified_claims():
+    allow = {"Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity", "Principal": {"Federated": issuer.arn}}
+    cases = [
+        ("Groups", {"hasgroups": True}),
+        ("Groups", {"_claim_names": {"groups": "src1"}}),
+        ("realm.roles", {"_claim_names": {"realm": "src1"}}),
+        ("https://example.com/groups", {"_claim_names": {"https://example.com/groups": "src1"}}),
+        ("email", {"email": "guest@example.com"}),
+    ]
+    for number, (claim, excluded) in enumerate(cases):
+        guests = {f"{issuer.name}:{claim}": "guest*"}
+        denial = [allow, {**allow, "Effect": "Deny", "Condition": {"StringLike": guests}}]
+        negation = [{**allow, "Condition": {"StringNotLike": guests}}]
+        for name, statements in [("denial", denial), ("negation", negation)]:
+            trust = json.dumps({"Version": "2012-10-17", "Statement": statements})
+            role = iam.create_role(RoleName=f"{name}-{number}", AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+            assume(issuer.token(email="staff@example.com", _claim_names={"group": "src1"}), role)
+            refused("AccessDenied", assume, token=issuer.token(**excluded), role=role)
 
 
 def a_pinned_certificate_outside_the_chain_and_keys_by_hand():
@@ -142,5 +164,6 @@ def people():
 
 
 tokens()
+exclusions_apply_to_withheld_and_unverified_claims()
 a_pinned_certificate_outside_the_chain_and_keys_by_hand()
 people()

@@ -212,3 +212,28 @@ fn tagging_rights_steer_no_traffic() {
         assert_eq!(tag(key).unwrap_err().kind(), Refused::AccessDenied, "{key}");
     }
 }
+
+#[test]
+fn launch_does_not_stop_a_service_with_a_volume_for_a_missing_image() {
+    let mut api = two_clusters();
+    launch(
+        &mut api,
+        "a",
+        json!({"host": "a.example", "volumes": ["/data"]}),
+    )
+    .unwrap();
+    launch(&mut api, "b", json!({"host": "b.example"})).unwrap();
+    let image = "000000000000.dkr.ecr.us-east-1.amazonaws.com/site:177";
+    let mut request =
+        json!({"cluster": "a", "service": "site", "image": image, "containerPort": 80});
+    let before = api.state.table().revision();
+    let error = api.own("LaunchService", request.clone()).unwrap_err();
+    assert!(
+        error.message().contains("registry does not have"),
+        "{error}"
+    );
+    assert_eq!(api.state.table().revision(), before);
+    // Without a volume, the old task serves until the new task is healthy.
+    request["cluster"] = "b".into();
+    api.own_ok("LaunchService", request);
+}

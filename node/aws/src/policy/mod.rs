@@ -183,6 +183,12 @@ impl Policy {
         let denials = self.statements.iter().filter(|one| !one.allows);
         denials.flat_map(|one| one.conditions.iter().map(move |it| (one, it.key())))
     }
+
+    /// Removes each Allow that has a condition on a key whose values are unknown.
+    pub fn remove_allows_on(&mut self, is_unknown: impl Fn(&str) -> bool) {
+        self.statements
+            .retain(|one| !(one.allows && one.conditions.iter().any(|it| is_unknown(it.key()))));
+    }
 }
 
 impl Statement {

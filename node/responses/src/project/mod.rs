@@ -25,12 +25,12 @@ macro_rules! responses {
 mod names;
 mod specification;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use self::names::{repository_part, unique};
+pub use self::names::{UPLOADS_PREFIX, repository_part, unique};
 pub use self::specification::*;
 
 /// The error code for a submission that is wrong in itself, or does not fit the existing project.
@@ -123,6 +123,8 @@ responses! {
         pub risks: Vec<String>,
         /// Where the cluster differs from the file, and whether that difference is kept.
         pub drift: Vec<String>,
+        /// The numbers of replicas that autoscaling keeps although the specification has other numbers, by family.
+        pub autoscaled: BTreeMap<String, u64>,
         /// The volumes whose [`Directory`] has to be uploaded before `ApplyProject`.
         pub uploads: BTreeSet<String>,
         /// The sticky volumes of the specification that have no data yet.
@@ -196,6 +198,8 @@ responses! {
         /// The name of the ECS service, and the family of the task definition.
         pub family: String,
         pub is_job: bool,
+        /// The services on which this service depends with `restart: true`.
+        pub restarts_with: Vec<String>,
         /// The ARN of the revision that the service runs, or that the job ran last.
         pub task_definition: Option<String>,
         /// The `networkConfiguration` with which RunTask starts a task in the service's networks.

@@ -2,6 +2,9 @@
 
 use sha2::{Digest as _, Sha256};
 
+/// The start of the names of the repositories that hold uploaded files instead of images.
+pub const UPLOADS_PREFIX: &str = "compose-files/";
+
 /// Derives a unique name from `text`: its first words and a hash. Volume names use the result, so this function must never change.
 pub fn unique(text: &str) -> String {
     let words = Vec::from_iter(

@@ -31,6 +31,9 @@ requests! {
         pub directories: BTreeMap<String, Directory>,
         /// The variables that the Compose files refer to. Their values are not included.
         pub variables: BTreeMap<String, Variable>,
+        /// The names of the environment variables whose values come from an `env_file`, by container name.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub env_file_keys: BTreeMap<String, BTreeSet<String>>,
     }
 
     /// The checkout from which a specification was submitted.

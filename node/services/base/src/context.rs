@@ -78,6 +78,16 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// The context in which a call is authorized. In a point-in-time read, that context has the current state and time.
+    #[must_use]
+    pub fn for_authorization(&self) -> Self {
+        Self {
+            state: self.present.unwrap_or(self.state),
+            now: self.present.map_or(self.now, |_| self.wall),
+            ..*self
+        }
+    }
+
     /// The page that `input` asks for.
     pub fn paging(&self, input: &Input) -> Result<Paging, Exception> {
         Paging::new(&self.keychain.derive("page tokens"), self.operation, input)

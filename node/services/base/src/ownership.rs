@@ -48,18 +48,9 @@ const OWNED_KINDS: &[&str] = &[
     "scheduler:schedule",
 ];
 
-/// The context in which a call is authorized, which in a point-in-time read has the current state.
-fn present<'a>(cx: &Context<'a>) -> Context<'a> {
-    Context {
-        state: cx.present.unwrap_or(cx.state),
-        now: cx.present.map_or(cx.now, |_| cx.wall),
-        ..*cx
-    }
-}
-
 /// The cluster that owns the caller's user or role.
 pub fn home_cluster(cx: &Context<'_>) -> Option<ClusterName> {
-    Subject::of(&present(cx)).home().cloned()
+    Subject::of(&cx.for_authorization()).home().cloned()
 }
 
 /// The owner of what the call creates.
@@ -175,7 +166,7 @@ pub fn is_foreign(cx: &Context<'_>, need: &Need) -> bool {
 /// Returns a function that decides whether a list shows an item. A caller with a home cluster needs the permission to describe the
 /// item. Other callers see the whole list, as in AWS.
 pub fn list_filter<'a>(cx: &Context<'a>) -> impl Fn(&dyn Fn() -> Need) -> bool + use<'a> {
-    let cx = present(cx);
+    let cx = cx.for_authorization();
     let sees_all = home_cluster(&cx).is_none();
     move |need| {
         sees_all

@@ -180,3 +180,45 @@ fn a_detached_domain_is_reported() {
     );
     assert!(site.plan(&file).drift.concat().contains(command));
 }
+
+#[test]
+fn an_outdated_env_file_does_not_drop_a_value() {
+    let mut site = Site::new();
+    let without = |checkout: &str| up(checkout, &["web", "cache"].map(plain));
+    let with_token = |checkout: &str| {
+        let web = service(
+            "web",
+            &json!({"environment": [{"name": "TOKEN", "value": "1"}]}),
+        );
+        let mut file = up(checkout, &[web, plain("cache")]);
+        file["specification"]["envFileKeys"] = json!({"web": ["TOKEN"]});
+        file
+    };
+    let why = "TOKEN: the running service has this value from an env_file in laptop:/mine";
+    site.apply(&with_token("/mine"));
+    site.assert_stops(&without("/yours"), why);
+    site.apply(&with(without("/yours"), "only", json!(["cache"])));
+    site.assert_stops(&without("/yours"), why);
+    site.apply(&with_token("/yours"));
+    site.apply(&without("/mine"));
+    site.apply(&with_token("/yours"));
+    site.assert_stops(&without("/mine"), "env_file in laptop:/yours");
+    site.apply(&with(without("/mine"), "acceptRisks", json!(true)));
+    site.apply(&json!({"name": "shop", "action": "rollback"}));
+    site.assert_stops(&without("/theirs"), "env_file in laptop:/yours");
+}
+
+#[test]
+fn the_plan_names_the_counts_that_autoscaling_keeps() {
+    let mut site = Site::new();
+    let web = with(plain("web"), "setsReplicas", json!(true));
+    let scaled = |count: u32| up("/shop", &[with(web.clone(), "replicas", json!(count))]);
+    site.apply(&scaled(1));
+    assert!(site.plan(&scaled(3)).autoscaled.is_empty());
+    let target = json!({"ServiceNamespace": "ecs", "ScalableDimension": "ecs:service:DesiredCount", "ResourceId": "service/default/shop-web", "MinCapacity": 1, "MaxCapacity": 5});
+    site.api
+        .call_service("application-autoscaling", "RegisterScalableTarget", target)
+        .unwrap();
+    assert!(site.plan(&scaled(1)).autoscaled.is_empty());
+    assert_eq!(site.plan(&scaled(3)).autoscaled["shop-web"], 1);
+}

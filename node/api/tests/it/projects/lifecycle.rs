@@ -260,3 +260,21 @@ fn the_most_ports_are_published_in_commands_that_fit_a_proposal() {
     site.apply(&up("/shop", &services));
     assert_eq!(site.project().endpoints.len(), 256);
 }
+
+#[test]
+fn a_volume_that_left_the_file_is_not_deleted_with_the_project() {
+    let mut site = Site::new();
+    let new = database("new", "shop_new", "/data");
+    let old = database("old", "shop_old", "/data");
+    site.apply(&up("/shop", &[new.clone(), old]));
+    let file = up("/shop", &[new, plain("web")]);
+    site.apply(&file);
+    site.apply(&down());
+    site.apply(&with(file, "only", json!(["web"])));
+    site.apply(&down());
+    let volumes = site.project().volumes;
+    assert_eq!(
+        Vec::from_iter(volumes.iter().map(|it| (&*it.name, it.is_disposable))),
+        [("shop_new", true), ("shop_old", false)]
+    );
+}

@@ -35,7 +35,10 @@ pub(crate) struct RestartArgs {
     services: Vec<String>,
     #[command(flatten)]
     project: ProjectArgs,
-    /// Do not wait until the services are stable
+    /// Do not restart the services that depend on the named services with `restart: true`
+    #[arg(long)]
+    no_deps: bool,
+    /// Wait only for services that others depend on with `restart: true`
     #[arg(long, short)]
     detach: bool,
     /// Seconds to wait for each service
@@ -143,27 +146,68 @@ pub(super) async fn list(args: &PsArgs, client_args: &ClientArgs) -> Result<()> 
     Ok(())
 }
 
+fn is_idle(service: &ServiceState) -> bool {
+    service.is_job || service.desired_count == 0 || service.task_definition.is_none()
+}
+
+/// Adds the services that depend on a chosen service with `restart: true`, directly or through another service.
+fn add_dependents<'a>(chosen: &mut Vec<&'a ServiceState>, all: &'a [ServiceState]) {
+    while let Some(next) = all
+        .iter()
+        .find(|it| !chosen.contains(it) && follows(it, chosen))
+    {
+        chosen.push(next);
+    }
+}
+
+/// Whether `service` depends on any of `others` with `restart: true`.
+fn follows(service: &ServiceState, others: &[&ServiceState]) -> bool {
+    others
+        .iter()
+        .any(|it| service.restarts_with.contains(&it.name))
+}
+
+/// Sorts the services so that each comes after the services that it restarts with.
+fn restart_order(mut waiting: Vec<&ServiceState>) -> Vec<&ServiceState> {
+    let mut ordered = Vec::new();
+    while let Some(next) = waiting.iter().position(|it| !follows(it, &waiting)) {
+        ordered.push(waiting.remove(next));
+    }
+    [ordered, waiting].concat()
+}
+
 pub(super) async fn restart(args: &RestartArgs, client_args: &ClientArgs) -> Result<()> {
     let client = client_args.access.client()?;
     let project = args.project.deployed(&client).await?;
     let all = chosen(&client, &project, &args.services).await?;
-    let (idle, active): (Vec<_>, Vec<_>) = all
-        .iter()
-        .partition(|it| it.is_job || it.desired_count == 0 || it.task_definition.is_none());
+    let (idle, mut active): (Vec<_>, Vec<_>) = all.iter().partition(|it| is_idle(it));
     if active.is_empty() || !idle.is_empty() && !args.services.is_empty() {
         let name = idle.first().map_or(&project.name, |it| &it.name);
         return Err(invalid(format!("{name} has no tasks to restart"))
             .next("use `quorate run SERVICE` or `quorate up --scale SERVICE=1`"));
     }
+    if !args.no_deps {
+        add_dependents(&mut active, &project.services);
+    }
+    // A job or a stopped service is not restarted, but still orders the services around it.
+    let ordered = restart_order(active);
+    let active = Vec::from_iter(ordered.iter().filter(|it| !is_idle(it)));
+    let limit = Duration::from_secs(args.timeout);
     let mut updated = Vec::new();
     for service in &active {
         let body = json!({"cluster": project.cluster, "service": service.family, "forceNewDeployment": true});
         let answer: ecs::UpdateServiceResponse =
             client.call("UpdateService", body).await?.typed()?;
+        if ordered
+            .iter()
+            .any(|it| it.restarts_with.contains(&service.name))
+        {
+            stable::wait(&client, &answer.service, limit).await?;
+        }
         updated.push(answer.service);
     }
     for service in updated.iter_mut().filter(|_| !args.detach) {
-        *service = stable::wait(&client, service, Duration::from_secs(args.timeout)).await?;
+        *service = stable::wait(&client, service, limit).await?;
     }
     let state = if args.detach {
         "is restarting"
@@ -237,4 +281,32 @@ pub(super) async fn run(args: &RunArgs, client_args: &ClientArgs) -> Result<()> 
         client_args.output,
     )
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dependents_restart_after_their_dependencies() {
+        let all = [
+            ("proxy", Some("web"), 1),
+            ("web", Some("stopped"), 1),
+            ("stopped", Some("db"), 0),
+            ("cache", None, 1),
+            ("db", None, 1),
+        ]
+        .map(|(name, dependency, desired_count)| ServiceState {
+            name: name.to_owned(),
+            restarts_with: dependency.into_iter().map(str::to_owned).collect(),
+            desired_count,
+            task_definition: Some(String::new()),
+            ..ServiceState::default()
+        });
+        for mut named in [vec![&all[4]], vec![&all[0], &all[4]]] {
+            add_dependents(&mut named, &all);
+            let order = restart_order(named).into_iter().map(|it| it.name.as_str());
+            assert_eq!(Vec::from_iter(order), ["db", "stopped", "web", "proxy"]);
+        }
+    }
 }

@@ -137,8 +137,11 @@ impl UpArgs {
             .iter()
             .filter(|it| options.scale.contains_key(&it.name))
         {
-            let start = format!("Autoscaling controls {},", service.family);
-            if let Some(why) = plan.drift.iter().find(|it| it.starts_with(&start)) {
+            if let Some(count) = plan.autoscaled.get(&service.family) {
+                let why = format!(
+                    "Autoscaling controls {}, so its number of replicas stays at {count}.",
+                    service.family
+                );
                 let next =
                     "change or turn off the service's autoscaling with `quorate service autoscale`";
                 return Err(invalid(format!("--scale: nothing was deployed. {why}")).next(next));

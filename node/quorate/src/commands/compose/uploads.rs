@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_client::{Client, client_token};
 use quorate_compose::{Project, Service, repository_part};
 use quorate_presentation::{list, text};
-use quorate_responses::project::{Change, PROJECT_TAG, Specification};
+use quorate_responses::project::{Change, PROJECT_TAG, Specification, UPLOADS_PREFIX};
 use quorate_responses::secrets::GetSecretValueResponse;
 use serde_json::json;
 
@@ -53,7 +53,7 @@ impl<'a> Uploads<'a> {
         let mut uploads = Self {
             client,
             project,
-            repository: format!("compose-files/{}", repository_part(&project.name)),
+            repository: format!("{UPLOADS_PREFIX}{}", repository_part(&project.name)),
             stored: BTreeMap::new(),
             files: BTreeMap::new(),
             secrets: BTreeMap::new(),

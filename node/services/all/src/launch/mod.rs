@@ -2,6 +2,7 @@
 //! for every operation and schedule.
 
 mod contents;
+pub(crate) mod images;
 mod sharing;
 mod timed;
 

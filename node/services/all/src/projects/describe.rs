@@ -26,11 +26,7 @@ use crate::ingress;
 const SLOW_MS: u64 = 1_800_000;
 
 pub(super) fn may_see(cx: &Context<'_>, cluster: &ClusterName) -> bool {
-    let cx = cx.present.map_or(Context { ..*cx }, |state| Context {
-        state,
-        now: cx.wall,
-        ..*cx
-    });
+    let cx = cx.for_authorization();
     check(&cx, on_cluster(&cx, "quorate:DescribeProjects", cluster)).is_ok()
 }
 
@@ -70,6 +66,7 @@ fn show(cx: &Context<'_>, record: Record<Project>) -> shown::Project {
         .first()
         .and_then(|it| record.part(cx.state, &it.number.to_string()));
     let specification: Specification = newest.unwrap_or_default();
+    let in_file = volumes_in_file(cx.state, &record);
     let mut project = record.data;
     if project.versions.is_empty() {
         project.adopt_volumes(cx.state);
@@ -109,7 +106,7 @@ fn show(cx: &Context<'_>, record: Record<Project>) -> shown::Project {
         services: listed
             .chain(unlisted.iter().map(|it| service(cx, &project, it, false)))
             .collect(),
-        volumes: volumes(cx.state, &project),
+        volumes: volumes(cx.state, &project, &in_file),
         endpoints: endpoints(cx.state, &project, &specification),
         warnings: warnings(cx.state, &project),
         is_port_unreachable: port_problem.as_ref().is_some_and(|it| it.1),
@@ -186,7 +183,9 @@ fn service(
         .attachments
         .get(&service.family)
         .filter(|_| service.has_own_address());
+    let restarting = service.depends_on.iter().filter(|it| it.restarts);
     ServiceState {
+        restarts_with: restarting.map(|it| it.name.clone()).collect(),
         name: service.name.clone(),
         family: service.family.clone(),
         is_job: service.is_job(),
@@ -207,7 +206,29 @@ fn service(
     }
 }
 
-fn volumes(state: &State, project: &Project) -> Vec<shown::Volume> {
+/// The volumes that the project's file has, as far as the cluster knows: those of the services that exist, and those of the
+/// versions since the last version that had all services.
+fn volumes_in_file(state: &State, record: &Record<Project>) -> BTreeSet<String> {
+    let project = &record.data;
+    let running = project
+        .services(state)
+        .filter_map(|it| state.definition(&it.primary()?.definition));
+    let mut names = BTreeSet::from_iter(running.flat_map(|it| it.spec.sticky_volumes.clone()));
+    let history = super::row::history(state, record);
+    for version in &project.versions {
+        let services = history
+            .get(&version.number)
+            .map_or(&[][..], |it| &it.services);
+        names.extend(mounts::volumes_of(services).into_keys());
+        if !services.is_empty() && version.only.is_empty() {
+            break;
+        }
+    }
+    names
+}
+
+/// As in Docker Compose, `down --volumes` keeps a volume that is no longer `in_file`.
+fn volumes(state: &State, project: &Project, in_file: &BTreeSet<String>) -> Vec<shown::Volume> {
     let mut all = Vec::new();
     for (name, volume) in &project.volumes {
         let holder = state.volume_holder(&project.cluster, name);
@@ -223,7 +244,10 @@ fn volumes(state: &State, project: &Project) -> Vec<shown::Volume> {
             source: volume.source.clone(),
             machine: holder.map(|it| it.hostname.to_string()),
             size_bytes: holder.and_then(|it| it.current_record(name)?.bytes),
-            is_disposable: !volume.is_external && !volume.is_directory() && is_own,
+            is_disposable: !volume.is_external
+                && !volume.is_directory()
+                && is_own
+                && in_file.contains(name),
             mounts,
         });
     }

@@ -14,6 +14,7 @@ mod definition;
 mod describe;
 mod directories;
 mod domains;
+mod env_files;
 mod groups;
 mod jobs;
 mod merge;

@@ -1,6 +1,6 @@
 //! One pass over a project: the phases in their order, for the controller and for the rehearsal that makes the plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::sigv4::CallContext;
@@ -51,6 +51,8 @@ pub(super) struct Pass<'a> {
     pub(super) is_rehearsal: bool,
     pub(super) changes: Vec<Change>,
     pub(super) drift: Vec<String>,
+    /// The numbers of replicas that are kept because autoscaling controls them, by family.
+    pub(super) autoscaled: BTreeMap<String, u64>,
 }
 
 /// The result of a controller's pass over one project.
@@ -113,6 +115,7 @@ impl<'a> Pass<'a> {
             is_rehearsal: false,
             changes: Vec::new(),
             drift: Vec::new(),
+            autoscaled: BTreeMap::new(),
         })
     }
 

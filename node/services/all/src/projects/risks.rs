@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::definition::Wanted;
 use super::directories::unwritten_seed;
+use super::env_files;
 use super::merge::{self, members};
 use super::mounts::{self, Mount, Storage, has_data, volumes_of};
 use super::pass::Pass;
@@ -265,6 +266,10 @@ impl Pass<'_> {
                 || may_be_partial && new.unwrap_or_default().len() < old.len()
             {
                 risks.push(format!("services.{}: the running service has a value here, which would be blanked. Set the variable, or bring the .env file that has it.", merge::name(path)));
+            } else if !old.is_empty() && new.is_none() {
+                let other = env_files::origin_of(&self.project, self.history, path)
+                    .filter(|it| !it.is_same_checkout(&self.specification.origin));
+                risks.extend(other.map(|origin| format!("services.{}: the running service has this value from an env_file in {origin}, and this checkout would remove it. Add the variable to this checkout's env_file. If the removal is intended, add --accept-risks.", merge::name(path))));
             }
         }
         let data_directory = |it: &Value| {

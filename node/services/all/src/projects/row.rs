@@ -115,6 +115,9 @@ pub(super) struct Checkout {
     /// The hashes of its directories' owners and modes, by volume name.
     pub(super) permissions: BTreeMap<String, String>,
     pub(super) variables: BTreeMap<String, Variable>,
+    /// The variables that this checkout was the first to set from an `env_file`, and may therefore remove, by container name.
+    #[serde(default)]
+    pub(super) env_file_keys: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A sticky volume that the project has mounted.

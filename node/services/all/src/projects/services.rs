@@ -287,8 +287,8 @@ impl Pass<'_> {
         )
         .is_some()
         {
+            self.autoscaled.insert(name.clone(), now);
             self.drift.push(if service.sets_replicas {
-                // `quorate up --scale` looks for the words before the comma.
                 format!("Autoscaling controls {name}, so the requested number of replicas ({of_file}) is not applied. The number stays at {now}.")
             } else {
                 format!("Autoscaling has set the number of replicas of {name} to {now}. That number is kept.")

@@ -1,6 +1,6 @@
 //! PlanProject and ApplyProject. Both turn a submission into the project's next version and rehearse it. ApplyProject also stores it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::Exception;
 use quorate_core::StateVersion;
@@ -24,7 +24,7 @@ use super::pass::{Pass, Stop};
 use super::risks::deployed_by;
 use super::row::{Checkout, History, Project, Work, history};
 use super::selection::{add_unselected, select};
-use super::{describe, invalid, network, uploads, validate};
+use super::{describe, env_files, invalid, network, uploads, validate};
 
 /// The number of versions that are kept, in addition to the last version that was applied to all services.
 const VERSIONS_KEPT: usize = 5;
@@ -233,6 +233,7 @@ impl Draft {
             endpoints: describe::endpoints(cx.state, &pass.project, pass.specification),
             changes: pass.changes,
             drift: pass.drift,
+            autoscaled: pass.autoscaled,
             uploads: seeds.missing,
             risks,
             new_volumes,
@@ -551,6 +552,7 @@ fn record_checkout(cx: &Context<'_>, project: &mut Project, specification: &Spec
             .map(|(name, it)| (name.clone(), it.fingerprint.clone()))
             .collect(),
         variables: specification.variables.clone(),
+        env_file_keys: BTreeMap::new(),
         permissions: specification
             .directories
             .iter()
@@ -576,6 +578,7 @@ fn record_checkout(cx: &Context<'_>, project: &mut Project, specification: &Spec
             .checkouts
             .extract_if(.., |it| it.origin.is_same_checkout(&specification.origin)),
     ) {
+        checkout.env_file_keys.extend(old.env_file_keys);
         checkout
             .deployed
             .extend(old.deployed.into_iter().filter(|it| {
@@ -585,4 +588,5 @@ fn record_checkout(cx: &Context<'_>, project: &mut Project, specification: &Spec
     }
     project.checkouts.insert(0, checkout);
     project.checkouts.truncate(CHECKOUTS_KEPT);
+    env_files::record_keys(project, specification);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::restoration::Restoration;
 use quorate_core::table::{RowKey, SECRET};
-use quorate_responses::project::{PROJECT_TAG, Specification, repository_part};
+use quorate_responses::project::{PROJECT_TAG, Specification, UPLOADS_PREFIX, repository_part};
 use quorate_services_base::image_rows::{self, Image, Repository};
 use quorate_services_base::json::{items, text};
 use quorate_services_base::records::{Record, Resource as _};
@@ -48,7 +48,7 @@ pub(super) fn images(specification: &Specification) -> impl Iterator<Item = &str
 }
 
 pub(super) fn files_repository(project: &str) -> String {
-    format!("compose-files/{}", repository_part(project))
+    format!("{UPLOADS_PREFIX}{}", repository_part(project))
 }
 
 /// The start of the names of the repositories that hold a project's builds.

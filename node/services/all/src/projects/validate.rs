@@ -6,18 +6,15 @@ use quorate_aws::exception::Exception;
 use quorate_core::image_use::split_image;
 use quorate_resources::extensions::PORTS_MAX;
 use quorate_responses::project::{SERVICES_MAX, Service, Specification};
-use quorate_services_base::access;
 use quorate_services_base::context::Context;
 use quorate_services_base::image_rows;
-use quorate_services_base::json::{items, text};
 use quorate_services_base::request::check_size;
 use quorate_services_ecs::ecs::unsupported;
 use quorate_services_identity::task_secrets;
-use quorate_services_images::ecr::access::needs_to_pull;
-use quorate_services_images::ecr::names::ImageName;
 
 use super::row::Project;
 use super::{definition, invalid, uploads};
+use crate::launch::images::missing_image;
 
 const NAME_BYTES_MAX: usize = 62;
 const WRITTEN_NAME_BYTES_MAX: usize = 255;
@@ -232,30 +229,14 @@ pub(super) fn new_images(
     service: &Service,
     wanted: &definition::Wanted,
 ) -> Result<(), Exception> {
-    let running = items(&wanted.running["containerDefinitions"]);
-    if !service.stops_first || service.is_job() || running.is_empty() {
+    if !service.stops_first || service.is_job() {
         return Ok(());
     }
-    for container in items(&wanted.definition["containerDefinitions"]) {
-        let image = text(&container["image"]);
-        let is_missing = ImageName::in_registry(cx.state, cx.arn_scope, image).is_some_and(|it| {
-            !it.repository.starts_with(&uploads::builds_prefix(project))
-                && image_rows::image(cx.state, it.repository, it.reference).is_none()
-        });
-        // Only a caller who may pull from a repository learns which tags it has.
-        if is_missing
-            && running.iter().all(|it| it["image"] != image)
-            && needs_to_pull(cx.state, cx.arn_scope, image)
-                .into_iter()
-                .all(|need| access::check(cx, need).is_ok())
-        {
-            return Err(invalid(format!(
-                "services.{}.image: the cluster's registry does not have {image:.500}, so the service would stop and not start again. Push the image, or correct its name.",
-                service.name
-            )));
-        }
+    let builds = uploads::builds_prefix(project);
+    match missing_image(cx, &wanted.running, &wanted.definition, Some(&builds)) {
+        Some(why) => Err(invalid(format!("services.{}.image: {why}", service.name))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Refuses to remove a running service just because `--profile` was forgotten.

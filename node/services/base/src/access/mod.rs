@@ -80,11 +80,7 @@ pub fn checker<'a>(
     cx: &'a Context<'a>,
     operation: &'a Operation,
 ) -> impl Fn(&dyn Fn() -> Value) -> bool + 'a {
-    let cx = cx.present.map_or(Context { ..*cx }, |state| Context {
-        state,
-        now: cx.wall,
-        ..*cx
-    });
+    let cx = cx.for_authorization();
     let subject = Subject::of(&cx);
     move |input| {
         subject.is_unrestricted()

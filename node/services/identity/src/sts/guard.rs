@@ -151,13 +151,23 @@ fn names_domain(pattern: &str) -> bool {
 
 /// Whether a pattern starts with a customer's whole name, as `team/*` does. Anyone can register a match for `team*`.
 fn names_customer(pattern: &str) -> bool {
-    fixed_start(pattern)
-        .find(['/', ':', '@'])
-        .is_some_and(|at| at > 0)
+    let start = fixed_start(pattern);
+    // In a URL, the customer comes after the issuer's host.
+    let name = start.split_once("://").map_or(start, |(_, rest)| {
+        rest.split_once('/').map_or("", |(_, path)| path)
+    });
+    name.find(['/', ':', '@']).is_some_and(|at| at > 0) && !name.ends_with(":/")
 }
 
 /// Whether a customer's whole name follows the subject's kind, as in `repo:team/*`.
 fn names_customer_in_subject(pattern: &str) -> bool {
+    // Pulumi's kinds have three words, as in `pulumi:deploy:org:team:*`.
+    if let Some(rest) = fixed_start(pattern).strip_prefix("pulumi:") {
+        return rest
+            .split_once(":org:")
+            .or_else(|| rest.split_once(":pulumi.organization.login:"))
+            .is_some_and(|(_, name)| names_customer(name));
+    }
     after_kind(pattern).is_some_and(names_customer)
 }
 
@@ -182,4 +192,21 @@ fn names_group(pattern: &str) -> bool {
         .split(|it: char| !it.is_alphanumeric() && it != '=')
         .filter_map(|part| part.rsplit('=').next())
         .any(|word| word.len() > 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_that_all_customers_share_names_none() {
+        assert!(!names_customer("https://vercel.com/*"));
+        assert!(!names_customer("https://vercel.com/team*"));
+        assert!(names_customer("https://vercel.com/team/*"));
+        assert!(!names_customer_in_subject("pulumi:deploy:org:*"));
+        assert!(names_customer_in_subject("pulumi:deploy:org:team:*"));
+        assert!(names_customer_in_subject(
+            "pulumi:environments:pulumi.organization.login:team:*"
+        ));
+    }
 }

@@ -17,6 +17,8 @@ pub const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 const KEYS_MAX: usize = 100;
 /// Limits the claim `sub`, because it is embedded in the session token.
 const SUBJECT_BYTES_MAX: usize = 1024;
+/// The maximum number of values in the claims `amr` and `aud` together.
+const SESSION_VALUES_MAX: usize = 32;
 /// How far the provider's clock may differ.
 const CLOCK_SKEW_S: f64 = 30.0;
 /// 2048 bits in base64.
@@ -94,6 +96,8 @@ pub struct Claims {
     /// The claim `sub`.
     pub subject: String,
     pub(super) audience: String,
+    /// The claim `email`, if the provider has not verified it. It can exclude a user, but never admits one.
+    pub(super) unverified_email: Option<String>,
     all: Map<String, Value>,
 }
 
@@ -180,6 +184,7 @@ impl UnverifiedToken {
             invalid("Couldn't verify the token's signature with any key of its provider.")
         })?;
         check_times(&all, now)?;
+        check_audience_types(&all)?;
         let subject = all
             .get("sub")
             .and_then(Value::as_str)
@@ -193,13 +198,16 @@ impl UnverifiedToken {
             provider: self.provider,
             subject: subject.to_owned(),
             audience: String::new(),
+            unverified_email: None,
             all,
         };
+        claims.check_session_claims()?;
         // Users can often choose their e-mail address, so it must be verified. `xms_edov` is Microsoft Entra's claim for that.
         if ["email_verified", "xms_edov"]
             .iter()
             .all(|name| claims.get(name) != ["true"])
         {
+            claims.unverified_email = claims.get("email").pop();
             claims
                 .all
                 .retain(|name, _| !name.eq_ignore_ascii_case("email"));
@@ -229,6 +237,23 @@ impl UnverifiedToken {
             None => Ok(claims),
         }
     }
+}
+
+/// Validates the types of `aud` and `azp`. A token needs `aud` even if it has `azp` (OpenID Connect Core, section 2).
+fn check_audience_types(all: &Map<String, Value>) -> Result<(), Exception> {
+    let has_audience = match all.get("aud") {
+        Some(Value::Array(items)) => !items.is_empty() && items.iter().all(Value::is_string),
+        other => other.is_some_and(Value::is_string),
+    };
+    if !has_audience {
+        return Err(invalid(
+            "Missing a required claim: aud, as a string or a list of strings",
+        ));
+    }
+    if all.get("azp").is_some_and(|it| !it.is_string()) {
+        return Err(invalid("The claim azp must be a string."));
+    }
+    Ok(())
 }
 
 /// Validates the claims `exp`, `nbf` and `iat`.
@@ -290,6 +315,17 @@ fn texts(value: &Value) -> Vec<String> {
 }
 
 impl Claims {
+    /// Limits the claims `amr` and `aud`, which are embedded in the session token as `sub` is.
+    fn check_session_claims(&self) -> Result<(), Exception> {
+        let values = [self.get("amr"), self.get("aud")].concat();
+        if values.len() > SESSION_VALUES_MAX || values.concat().len() > SUBJECT_BYTES_MAX {
+            return Err(invalid(format!(
+                "The claims amr and aud may together have {SESSION_VALUES_MAX} values and {SUBJECT_BYTES_MAX} bytes."
+            )));
+        }
+        Ok(())
+    }
+
     /// The strings, numbers and booleans of a claim. A name such as `realm_access.roles` can lead into an object.
     #[must_use]
     pub fn get(&self, name: &str) -> Vec<String> {
@@ -306,9 +342,13 @@ impl Claims {
     }
 
     /// Whether the provider left a claim's values out of the token, as Microsoft Entra does for a user with over 200 groups.
+    /// `_claim_names` lists such claims (OpenID Connect Core, section 5.6.2). Like a condition key, `name` ignores case.
     pub(super) fn is_withheld(&self, name: &str) -> bool {
-        let is_elsewhere = !self.get(&format!("_claim_names.{name}")).is_empty()
-            || name == "groups" && self.get("hasgroups") == ["true"];
+        let path = format!("{}.", name.to_ascii_lowercase());
+        let covers = |claim: &String| path.starts_with(&format!("{}.", claim.to_ascii_lowercase()));
+        let listed = self.all.get("_claim_names").and_then(Value::as_object);
+        let is_elsewhere = listed.is_some_and(|claims| claims.keys().any(covers))
+            || name.eq_ignore_ascii_case("groups") && self.get("hasgroups") == ["true"];
         is_elsewhere && self.get(name).is_empty()
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
-use quorate_aws::policy::{Decision, FEDERATED, GOOGLE, Policy, Request, evaluate};
+use quorate_aws::policy::{Decision, FEDERATED, GOOGLE, Keys, Policy, Request, evaluate};
 use quorate_aws::sigv4::{PROVIDER_PREFIX, SessionScope};
 use quorate_services_base::access::{KeyStamp, Need, add_environment};
 use quorate_services_base::context::Context;
@@ -149,15 +149,44 @@ fn evades_mapping(claims: &Claims, role: &str, trust: &Policy) -> bool {
         })
 }
 
-/// Whether a Deny depends on a claim whose values the provider left out of the token.
-fn evades_denial(claims: &Claims, trust: &Policy) -> bool {
+/// Whether a trust policy admits the user. A claim that is withheld or unverified cannot help the user to avoid an exclusion.
+fn admits(mut trust: Policy, claims: &Claims, keys: &Keys, arns: &[String]) -> bool {
     let prefix = format!("{}:", claims.provider.id());
-    trust.keys_of_denials().any(|(statement, key)| {
-        statement.has_action(ACTION)
-            && key
-                .strip_prefix(&prefix)
-                .is_some_and(|claim| claims.is_withheld(claim))
-    })
+    let is_withheld = |key: &str| {
+        key.split_at_checked(prefix.len())
+            .is_some_and(|(start, claim)| {
+                start.eq_ignore_ascii_case(&prefix) && claims.is_withheld(claim)
+            })
+    };
+    if trust
+        .keys_of_denials()
+        .any(|(statement, key)| statement.has_action(ACTION) && is_withheld(key))
+    {
+        return false;
+    }
+    trust.remove_allows_on(is_withheld);
+    // A Deny for everyone applies. An Allow for everyone means the principals of AWS accounts.
+    let names: Vec<&str> = ["*"]
+        .into_iter()
+        .chain(arns.iter().map(String::as_str))
+        .collect();
+    let allows = |keys: &Keys| {
+        [&names[1..], &names[..]].into_iter().all(|principals| {
+            let request = Request {
+                action: ACTION,
+                resource: "*",
+                keys,
+                principals,
+            };
+            matches!(evaluate([("", &trust)], &request), Decision::Allowed(..))
+        })
+    };
+    allows(keys)
+        && claims.unverified_email.as_ref().is_none_or(|email| {
+            let mut with_email = keys.clone();
+            with_email.add(format!("{prefix}email"), email);
+            allows(&with_email)
+        })
 }
 
 /// Finds the role, and checks that it trusts the token. The error does not reveal whether the role exists.
@@ -192,29 +221,8 @@ fn trusting_role(
         .collect();
     let role = EntityKind::Role.get(cx.state, name).filter(|role| {
         keys.extend(&Need::new("iam:", "").tagged(Some(&role.tags)).keys);
-        // A Deny for everyone applies. An Allow for everyone means the principals of AWS accounts.
-        let names: Vec<&str> = ["*"]
-            .into_iter()
-            .chain(arns.iter().map(String::as_str))
-            .collect();
         role.trust().is_some_and(|trust| {
-            if evades_mapping(claims, &role.data.name, &trust) || evades_denial(claims, &trust) {
-                return false;
-            }
-            [&names[1..], &names[..]].into_iter().all(|principals| {
-                matches!(
-                    evaluate(
-                        [("", &trust)],
-                        &Request {
-                            action: ACTION,
-                            resource: "*",
-                            keys: &keys,
-                            principals
-                        }
-                    ),
-                    Decision::Allowed(..)
-                )
-            })
+            !evades_mapping(claims, &role.data.name, &trust) && admits(trust, claims, &keys, &arns)
         })
     });
     role.map(|it| it.data).ok_or_else(|| {
@@ -233,7 +241,7 @@ fn session(
 ) -> Session {
     let begun_by = format!("{PROVIDER_PREFIX}{}", claims.provider.id());
     let id = claims.provider.id();
-    let provider_keys = vec![
+    let mut provider_keys = vec![
         (
             "aws:FederatedProvider".to_owned(),
             provider_arn(cx.arn_scope, id),
@@ -241,6 +249,10 @@ fn session(
         (format!("{id}:sub"), claims.subject.clone()),
         (format!("{id}:aud"), claims.audience.clone()),
     ];
+    for (key, claim) in [("amr", "amr"), ("oaud", "aud")] {
+        let values = claims.get(claim).into_iter();
+        provider_keys.extend(values.map(|value| (format!("{id}:{key}"), value)));
+    }
     Session {
         key: KeyStamp::of(cx.state, &begun_by),
         scope: SessionScope {

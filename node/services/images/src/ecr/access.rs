@@ -7,6 +7,7 @@ use quorate_core::ids::ClusterName;
 use quorate_core::state::Task;
 use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, Millis, State};
+pub use quorate_responses::project::UPLOADS_PREFIX;
 use quorate_services_base::access::{Need, Subject, each_named};
 use quorate_services_base::context::Context;
 use quorate_services_base::keychain::Keychain;
@@ -21,8 +22,6 @@ use super::rows::{self, Repository};
 
 /// The actions of a pull.
 pub const PULL: [&str; 2] = ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"];
-/// The start of the names of the repositories that hold uploaded files instead of images.
-pub const UPLOADS_PREFIX: &str = "compose-files/";
 /// The action that takes the place of [`PULL`] for uploaded files.
 pub const READ_UPLOAD: &str = "quorate:ReadUploadedData";
 const SEALED_AS: &str = "image pull";

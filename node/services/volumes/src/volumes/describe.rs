@@ -129,10 +129,7 @@ pub fn backups(cx: &Context<'_>, request: Request) -> Result<admin::VolumeBackup
 
 /// A command may contain a password, so only a caller who may configure backups sees it.
 fn shown_settings(cx: &Context<'_>, cluster: &ClusterName, policy: &Policy) -> Settings {
-    let cx = Context {
-        state: cx.present.unwrap_or(cx.state),
-        ..*cx
-    };
+    let cx = cx.for_authorization();
     let mut settings = policy.shown();
     if check(
         &cx,

@@ -12,6 +12,7 @@ use quorate_responses::admin::{LaunchRequest, Launched};
 use quorate_responses::ecs;
 use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::{Context, Intent, json_body};
+use quorate_services_base::json::items;
 use quorate_services_base::records::Record;
 use quorate_services_ecs::ecs::definitions;
 use quorate_services_identity::iam::task_roles::pass_role_to;
@@ -20,6 +21,7 @@ use serde_json::{Value, json};
 use super::{Express, deploy, route, row};
 use crate::ingress::operations::{self, finish, service_of, usage};
 use crate::ingress::{Address, by_arn};
+use crate::launch::images::missing_image;
 use crate::steps::Steps;
 
 /// The balancer's HTTP port under `quorate dev`. The HTTPS port is the next port.
@@ -156,6 +158,7 @@ pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
         removed.extend(reset_settings(&request, service, &record.data));
     }
     if deploys && !is_retry {
+        wanted.check_image(&cx, &before)?;
         steps = wanted.deploy(steps, service, record)?;
     }
     let service = steps
@@ -205,6 +208,17 @@ fn reset_settings(request: &LaunchRequest, service: &Service, row: &Express) -> 
 }
 
 impl Wanted<'_> {
+    /// A service with a volume stops before its successor starts, so the new image must exist.
+    fn check_image(&self, cx: &Context<'_>, running: &Value) -> Result<(), Exception> {
+        if items(&self.definition["volumes"]).is_empty() {
+            return Ok(());
+        }
+        match missing_image(cx, running, &self.definition, None) {
+            Some(why) => Err(usage(format!("Nothing was deployed: {why}"))),
+            None => Ok(()),
+        }
+    }
+
     /// Compares everything but the task definition.
     fn is_running(&self, steps: &Steps<'_>, service: &Service, row: &Express) -> bool {
         service
