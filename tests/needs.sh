@@ -213,6 +213,18 @@ need_firewalls() {
 }
 
 # need_crate NAME VERSION: a cargo subcommand. One that is missing is built into the cache.
+# Unpacks Debian's cloud kernel into the cache, without installing it.
+need_kernel() {
+    [ ! -d "$cache/kernel" ] || return 0
+    local package
+    apt-get update -qq >&2 || true
+    package=$(apt-cache depends linux-image-cloud-amd64 | grep -om 1 'linux-image-[0-9].*')
+    (cd "$scratch" && apt-get -qq -o APT::Sandbox::User=root download "$package") >&2 || fail "Debian's kernel could not be fetched"
+    dpkg-deb --extract "$scratch"/linux-image-*.deb "$scratch/kernel"
+    busybox depmod -b "$scratch/kernel" "$(ls "$scratch/kernel/lib/modules")"
+    mv "$scratch/kernel" "$cache/kernel"
+}
+
 need_crate() {
     export PATH="$PATH:$cache/tools/bin"
     command -v "$1" >/dev/null && return

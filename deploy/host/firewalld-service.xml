@@ -5,4 +5,5 @@
   <port protocol="tcp" port="6570"/>
   <port protocol="tcp" port="6571"/>
   <port protocol="udp" port="6573"/>
+  <port protocol="udp" port="6578"/>
 </service>

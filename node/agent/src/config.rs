@@ -21,6 +21,12 @@ pub struct Config {
     pub cluster: String,
     /// A join token, which is used if the cluster does not know this agent's key. It gives the defaults of `nodes` and `cluster`.
     pub join: Option<String>,
+    /// The HTTP proxy through which the nodes are reached: `http://[USER:PASSWORD@]HOST:PORT`.
+    pub https_proxy: Option<String>,
+    /// The hosts, domains and address ranges that are reached without `https_proxy`, separated by commas.
+    pub no_proxy: Option<String>,
+    /// The line to the nodes is paid by volume, so heartbeats and usage reports are sent less often.
+    pub metered: bool,
     /// Holds the identity, the lock and the process runtime's containers. Each agent needs its own directory.
     pub data_dir: PathBuf,
     /// Which runtime to use.
@@ -67,7 +73,7 @@ pub struct Config {
     pub metadata_port: Option<NonZeroU16>,
     /// Whether the instance joins the task network.
     pub task_network: TaskNetworkChoice,
-    /// The MTU of the task network; 50 less than that of the machine's interface if not given.
+    /// The MTU of the task network; 50 less than that of the machine's interface if not given, or 80 less with WireGuard.
     pub task_mtu: Option<u16>,
     /// The file that lists the upstream DNS servers for names outside the cluster.
     pub resolv_conf: PathBuf,
@@ -91,6 +97,9 @@ impl Default for Config {
             nodes: vec!["127.0.0.1:6571".to_owned()],
             cluster: "default".to_owned(),
             join: None,
+            https_proxy: None,
+            no_proxy: None,
+            metered: false,
             data_dir: PathBuf::from("/var/lib/quorate/agent"),
             runtime: RuntimeChoice::Auto,
             attributes: BTreeMap::new(),

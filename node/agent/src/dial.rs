@@ -1,15 +1,21 @@
-//! Opens a TCP connection to a node. Tolerates slow or absent DNS, a dead address among several, high latency and packet loss.
+//! Opens a TCP connection to a node, directly or through an HTTP proxy.
+//! Tolerates slow or absent DNS, a dead address among several, high latency and packet loss.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use quorate_client::HttpProxy;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+
+use crate::config::{AgentError, Config};
 
 /// How long DNS may take before the name's last addresses are used.
 const REFRESH_WAIT: Duration = Duration::from_millis(200);
@@ -21,6 +27,70 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(15);
 
 /// The last answer of DNS for each `host:port`.
 static RESOLVED: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
+
+/// How long a direct connection may take after the proxy has failed.
+const FALLBACK_LIMIT: Duration = Duration::from_secs(3);
+
+/// The proxy of this process's agent.
+static PROXY: Mutex<Option<Arc<HttpProxy>>> = Mutex::new(None);
+
+/// Makes all later connections to nodes use the proxy of `config`.
+pub(crate) fn use_proxy(config: &Config) -> Result<(), AgentError> {
+    let url = config.https_proxy.as_deref().filter(|it| !it.is_empty());
+    let proxy = url.map(|url| HttpProxy::new(url, config.no_proxy.as_deref().unwrap_or_default()));
+    if let Some(Err(why)) = proxy.as_ref().map(HttpProxy::address) {
+        return Err(AgentError::Config(format!(
+            "https-proxy or HTTPS_PROXY: {why}"
+        )));
+    }
+    *PROXY.lock() = proxy.map(Arc::new);
+    Ok(())
+}
+
+fn proxy_for(node: &str) -> Option<Arc<HttpProxy>> {
+    PROXY.lock().clone().filter(|it| it.applies_to(node))
+}
+
+/// The `host:port` that this machine connects to in order to reach `node`.
+pub(crate) fn first_hop(node: &str) -> String {
+    proxy_for(node)
+        .and_then(|it| it.address().ok())
+        .unwrap_or_else(|| node.to_owned())
+}
+
+/// Tests whether an agent with these settings reaches a node's peer port.
+///
+/// # Errors
+/// If no TCP connection can be opened.
+pub async fn reach_node(config: &Config, node: &str) -> io::Result<()> {
+    use_proxy(config).map_err(io::Error::other)?;
+    connect(node).await.map(drop)
+}
+
+/// Connects to a node. If the proxy fails, a direct connection is tried, because the proxy may be meant only for the internet.
+pub(crate) async fn connect(node: &str) -> io::Result<TcpStream> {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    let Some(proxy) = proxy_for(node) else {
+        return connect_directly(node).await;
+    };
+    let address = proxy.address()?;
+    let tunnel = match connect_directly(&address).await {
+        Ok(stream) => proxy.tunnel(stream, node).await,
+        Err(error) => Err(io::Error::other(format!(
+            "the proxy {address} is not reachable ({error})"
+        ))),
+    };
+    let Err(error) = tunnel else {
+        return tunnel;
+    };
+    let Ok(Ok(stream)) = timeout(FALLBACK_LIMIT, connect_directly(node)).await else {
+        return Err(error);
+    };
+    if !HAS_WARNED.swap(true, Ordering::Relaxed) {
+        tracing::warn!(%error, "connected without the proxy; add the nodes to the setting no-proxy if that is intended");
+    }
+    Ok(stream)
+}
 
 /// Returns the cached socket addresses of `address`, without a DNS query.
 pub(crate) fn last_resolved(address: &str) -> Vec<SocketAddr> {
@@ -49,7 +119,7 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(last_resolved(address))
 }
 
-pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
+async fn connect_directly(address: &str) -> io::Result<TcpStream> {
     let targets = resolve(address).await?;
     let connected = timeout(CONNECT_LIMIT, first_to_accept(&targets)).await;
     let stream = connected.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no answer"))??;

@@ -1,11 +1,10 @@
 //! An agent's key, and the certificate that it gets for it before each session. `machine.json` in the data directory holds the key and the
 //! fingerprints of the cluster's CA.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
@@ -19,6 +18,7 @@ use tonic::{Code, Status};
 use crate::config::{AgentError, Config};
 use crate::connect::{self, Connect, OPEN_LIMIT, Purpose, Wire};
 use crate::identity::{self, Duplicate, Identity};
+use crate::network;
 
 const FILE: &str = "machine.json";
 
@@ -54,8 +54,16 @@ pub(crate) struct Enrollment {
     request: CertifyRequest,
 }
 
-/// Has a node certify this machine's key, so that an agent with these settings starts without a token.
-pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> {
+/// Has a node certify this machine's key, so that an agent with these settings starts without a token. Returns a warning if the
+/// cluster encrypts its task network and the machine cannot take part.
+pub async fn join(config: &Config, token: &JoinToken) -> Result<Option<&'static str>, AgentError> {
+    crate::start::check(config)?;
+    crate::dial::use_proxy(config)?;
+    let configured = config
+        .nodes
+        .iter()
+        .filter(|it| config.nodes != Config::default().nodes && !token.addresses.contains(it));
+    let addresses = Vec::from_iter(configured.chain(&token.addresses));
     let named = config.cluster.rsplit('/').next().unwrap_or_default();
     if let MachineRole::Agent(cluster) = &token.role
         && config.cluster != Config::default().cluster
@@ -84,7 +92,7 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
         let mut failures = Vec::new();
         let enrollment = &enrollment;
         // The attempts overlap: a dead node must not delay the others, and a slow link needs the full timeout.
-        let mut attempts = FuturesUnordered::from_iter(token.addresses.iter().zip(0..).map(
+        let mut attempts = FuturesUnordered::from_iter(addresses.iter().zip(0..).map(
             |(address, place)| async move {
                 sleep(RETRY * place).await;
                 (
@@ -95,7 +103,10 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
         ));
         while let Some((address, result)) = attempts.next().await {
             match result {
-                Ok(Ok(_)) => return Ok(()),
+                Ok(Ok((reply, _))) if reply.encrypts_network => {
+                    return Ok(network::encryption_problem(config).await);
+                }
+                Ok(Ok(_)) => return Ok(None),
                 Ok(Err(status)) if status.code() == Code::PermissionDenied => {
                     return Err(AgentError::Refused(status.message().to_owned()));
                 }
@@ -114,8 +125,9 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
 /// table, so that it does not tear down the original's network.
 fn forget_original(data_dir: &Path, duplicate: Duplicate) -> io::Result<()> {
     if duplicate == Duplicate::OnSameEngine {
-        quorate_files::remove_dir(&data_dir.join(crate::network::dataplane::DIRECTORY))?;
+        quorate_files::remove_dir(&data_dir.join(network::dataplane::DIRECTORY))?;
     }
+    network::forget_key(data_dir)?;
     quorate_files::remove_file(&data_dir.join(FILE))
 }
 

@@ -33,6 +33,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::config::Config;
 use crate::connect::Connect;
+use crate::layer_cache::LayerCache;
 use crate::monitor::{Contact, Monitor};
 use crate::node_wire::Nodes;
 use crate::runtime::REGISTRY_ADDRESS;
@@ -42,6 +43,8 @@ const RETRY_FOR: Duration = Duration::from_secs(90);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Timeout for one message from a node. It allows for 128 KiB of each of three layers at about 50 kbit/s.
 const MESSAGE_WAIT: Duration = Duration::from_secs(60);
+/// A smaller layer is not kept for resuming.
+const KEPT_BYTES_MIN: u64 = 512 << 10;
 const MANIFEST_PIECES_MAX: usize = 8;
 const CONNECTIONS_MAX: usize = 256;
 
@@ -51,6 +54,7 @@ type Response = http::Response<StreamBody<BoxStream<'static, Result<Frame<Bytes>
 pub(crate) struct ImageProxy {
     /// The port is part of the names of cached images, so the same one is used again if it is free.
     port_file: PathBuf,
+    layers: Arc<LayerCache>,
     nodes: Arc<Nodes>,
     serving: OnceCell<(u16, AbortOnDropHandle<()>)>,
 }
@@ -59,6 +63,7 @@ impl ImageProxy {
     pub(crate) fn new(config: &Config, connect: Connect, monitor: &Monitor) -> Self {
         Self {
             port_file: config.data_dir.join("registry-port"),
+            layers: Arc::new(LayerCache(config.data_dir.join("layers"))),
             nodes: Arc::new(Nodes::new(connect, monitor)),
             serving: OnceCell::new(),
         }
@@ -124,6 +129,11 @@ impl ImageProxy {
         })
     }
 
+    /// Deletes the layers that were kept for resuming a pull from `repository`.
+    pub(crate) async fn forget_layers(&self, repository: &str) {
+        self.layers.forget(repository).await;
+    }
+
     pub(crate) async fn port(&self) -> io::Result<u16> {
         let listen = async || {
             let last = std::fs::read_to_string(&self.port_file)
@@ -137,14 +147,18 @@ impl ImageProxy {
             quorate_files::write_private(&self.port_file, port.to_string().as_bytes())?;
             io::Result::Ok((
                 port,
-                AbortOnDropHandle::new(tokio::spawn(serve(listener, Arc::clone(&self.nodes)))),
+                AbortOnDropHandle::new(tokio::spawn(serve(
+                    listener,
+                    Arc::clone(&self.nodes),
+                    Arc::clone(&self.layers),
+                ))),
             ))
         };
         Ok(self.serving.get_or_try_init(listen).await?.0)
     }
 }
 
-async fn serve(listener: TcpListener, nodes: Arc<Nodes>) {
+async fn serve(listener: TcpListener, nodes: Arc<Nodes>, layers: Arc<LayerCache>) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = listener.accept().await;
@@ -157,8 +171,13 @@ async fn serve(listener: TcpListener, nodes: Arc<Nodes>) {
             continue;
         };
         let (_, nodes) = (stream.set_nodelay(true), Arc::clone(&nodes));
+        let layers = Arc::clone(&layers);
         let service = hyper::service::service_fn(move |request: Request<_>| {
-            let responding = respond(Arc::clone(&nodes), request.into_parts().0);
+            let responding = respond(
+                Arc::clone(&nodes),
+                Arc::clone(&layers),
+                request.into_parts().0,
+            );
             async {
                 Ok::<_, Infallible>(responding.await.unwrap_or_else(|status| refusal(&status)))
             }
@@ -186,7 +205,45 @@ fn password(head: &Parts) -> Option<String> {
     )
 }
 
-async fn respond(nodes: Arc<Nodes>, head: Parts) -> Result<Response, Status> {
+/// Opens a download from the offset `request.start`. A large layer continues after the bytes that the cache has kept.
+async fn resume(
+    nodes: Arc<Nodes>,
+    layers: &LayerCache,
+    request: PullRequest,
+) -> Result<(Pulled, BoxStream<'static, Result<Bytes, Status>>), Status> {
+    let (head, content) = Download::open(Arc::clone(&nodes), request.clone()).await?;
+    if head.size < KEPT_BYTES_MIN || request.start >= head.size {
+        return Ok((head, content));
+    }
+    let kept = layers
+        .open(&request.repository, &request.digest, head.size)
+        .await;
+    let Some(kept) = kept.filter(|it| it.length >= request.start) else {
+        return Ok((head, content));
+    };
+    let start = request.start;
+    let rest = if kept.length == start {
+        content
+    } else {
+        drop(content);
+        Download::open(
+            nodes,
+            PullRequest {
+                start: kept.length,
+                ..request
+            },
+        )
+        .await?
+        .1
+    };
+    Ok((head, kept.serve(start, rest).await?))
+}
+
+async fn respond(
+    nodes: Arc<Nodes>,
+    layers: Arc<LayerCache>,
+    head: Parts,
+) -> Result<Response, Status> {
     let token =
         password(&head).ok_or_else(|| Status::unauthenticated("authentication is required"))?;
     let path: Vec<&str> = head
@@ -226,7 +283,7 @@ async fn respond(nodes: Arc<Nodes>, head: Parts) -> Result<Response, Status> {
             size, media_type, ..
         },
         content,
-    ) = Download::open(nodes, request).await?;
+    ) = resume(nodes, &layers, request).await?;
     let media_type = if media_type.is_empty() {
         "application/octet-stream"
     } else {

@@ -24,10 +24,21 @@ pub(crate) struct Launcher<R> {
     pub(crate) node: NodeClient,
     pub(crate) metadata: Option<Arc<Endpoint>>,
     pub(crate) s3: Option<S3>,
-    pub(crate) images: Option<ImageProxy>,
+    pub(crate) images: Option<Arc<ImageProxy>>,
 }
 
 impl<R: Runtime> Launcher<R> {
+    /// A launcher that only pulls the images of tasks' successors.
+    pub(crate) fn for_successors(&self) -> Self {
+        Self {
+            runtime: Arc::clone(&self.runtime),
+            node: self.node.for_successors(),
+            metadata: None,
+            s3: None,
+            images: self.images.clone(),
+        }
+    }
+
     /// Starts a container again that has ended, also after a reboot. That needs a node only for secrets that the machine no longer has.
     pub(crate) async fn restart(
         &self,
@@ -144,6 +155,14 @@ impl<R: Runtime> Launcher<R> {
                 })?;
             }
         }
+        self.provide_image(spec).await
+    }
+
+    /// Fetches the container's secrets, which include its registry's login, and pulls its image.
+    pub(crate) async fn provide_image(
+        &self,
+        spec: &mut ContainerSpec,
+    ) -> Result<Pulled, StartError> {
         self.resolve(spec, spec.options.has_secrets()).await?;
         match self.images.as_ref().filter(|_| spec.is_in_registry) {
             Some(proxy) => self.pull_from_cluster(spec, proxy).await,
@@ -192,6 +211,7 @@ impl<R: Runtime> Launcher<R> {
             password,
         });
         let pulled = self.runtime.pull(spec).await?;
+        proxy.forget_layers(&repository).await;
         if spec.pins_digest && spec.pinned_digest != digest && !written.contains('@') {
             return self.pin(spec, pulled).await;
         }

@@ -34,6 +34,7 @@ mod identity;
 mod image_proxy;
 mod inspection;
 mod launch;
+mod layer_cache;
 mod leftovers;
 mod machine_check;
 mod metadata;
@@ -44,6 +45,7 @@ mod node_wire;
 mod observe;
 mod own_address;
 mod plan;
+mod pulls;
 mod report;
 pub mod runtime;
 mod s3;
@@ -60,12 +62,15 @@ pub use config::{
     AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span, TaskNetworkChoice,
 };
 pub use connect::{Connect, Wire};
+pub use dial::reach_node;
 pub use enrollment::{first_nodes, join};
 pub use hooks::HookRunner;
 pub use host::Host;
 pub use identity::{Boot, Identity, IdentityStore};
 pub use leftovers::leftovers;
-pub use machine_check::{TaskProbes, host_firewall, probe_tasks, served_ports, target_ports};
+pub use machine_check::{
+    TaskProbes, host_firewall, probe_tasks, served_ports, target_ports, unencrypted_public_address,
+};
 pub use network::probe::{BlockedHop, HostFirewall, HostPort, Reach, Zones, reach_from_outside};
 pub use network::{DATAPLANE_COMMAND, NetworkMember};
 pub use runtime::choice::{

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_dataplane::listener_ports;
 use quorate_proto::agent::table_entry::Value;
+use quorate_resources::sites::{WIREGUARD_PORT, is_public};
 
 use crate::config::{Config, TaskNetworkChoice};
 use crate::network::probe::{self, BlockedHop, HostFirewall, HostPort, Site};
@@ -52,14 +53,21 @@ pub async fn probe_tasks(config: &Config, expects_agent: bool) -> TaskProbes {
 pub fn served_ports(config: &Config) -> Option<Vec<HostPort>> {
     let table = network::stored_table(&config.data_dir);
     table.local()?;
-    let vxlan = table
+    let overlay = table
         .own()
         .filter(|own| !own.host.is_loopback())
-        .map(|own| HostPort::udp(own.vxlan_port, "the task network"));
+        .map(|own| {
+            if own.is_encrypted {
+                WIREGUARD_PORT
+            } else {
+                own.vxlan_port
+            }
+        })
+        .map(|port| HostPort::udp(port, "the task network"));
     let listeners = listener_ports(&table)
         .into_iter()
         .filter(|_| table.ingress().is_some());
-    let mut ports = Vec::from_iter(vxlan.into_iter().chain(listeners.map(|port| HostPort {
+    let mut ports = Vec::from_iter(overlay.into_iter().chain(listeners.map(|port| HostPort {
         is_udp: port.is_udp,
         number: port.number,
         purpose: "a load balancer",
@@ -90,4 +98,11 @@ pub fn target_ports(config: &Config) -> Vec<HostPort> {
         .take(TARGET_PORTS_MAX)
         .map(|port| HostPort::tcp(port, "a task behind a load balancer"))
         .collect()
+}
+
+/// This machine's public address, if its task network carries clear text from there.
+#[must_use]
+pub fn unencrypted_public_address(config: &Config) -> Option<std::net::Ipv4Addr> {
+    let own = network::stored_table(&config.data_dir).own()?;
+    (!own.is_encrypted && is_public(own.host)).then_some(own.host)
 }

@@ -22,13 +22,31 @@ pub(crate) type Pending = (wire::Request, oneshot::Sender<wire::Response>);
 
 /// Sends requests through the session.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeClient(mpsc::Sender<Pending>);
+pub(crate) struct NodeClient {
+    queue: mpsc::Sender<Pending>,
+    /// The requests concern the successor of the task that they name.
+    is_for_successor: bool,
+}
 
 impl NodeClient {
     /// A client, and the queue that the session takes its requests from.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Pending>) {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        (Self(sender), receiver)
+        (
+            Self {
+                queue: sender,
+                is_for_successor: false,
+            },
+            receiver,
+        )
+    }
+
+    /// A client for the pulls that precede the stop of a task.
+    pub(crate) fn for_successors(&self) -> Self {
+        Self {
+            queue: self.queue.clone(),
+            is_for_successor: true,
+        }
     }
 
     /// The response's values, or a node's permanent error. Waits as long as the control plane is unreachable.
@@ -43,9 +61,10 @@ impl NodeClient {
                 id: 0,
                 task_id: task.to_string(),
                 kind: Some(kind.clone()),
+                is_for_successor: self.is_for_successor,
             };
             let exchange = async {
-                self.0.send((request, respond)).await.ok()?;
+                self.queue.send((request, respond)).await.ok()?;
                 response.await.ok()
             };
             match timeout(ANSWER_WAIT, exchange).await {

@@ -63,8 +63,8 @@ impl OwnAddress {
 /// The machine's address toward one of `nodes`. Loopback is the last choice, IPv4 comes before IPv6, and among equals `current` stays.
 pub(crate) fn detect(nodes: &[String], current: Option<IpAddr>) -> Option<IpAddr> {
     let mut targets = Vec::new();
-    for node in nodes {
-        let resolved = dial::last_resolved(node);
+    for node in nodes.iter().map(|it| dial::first_hop(it)) {
+        let resolved = dial::last_resolved(&node);
         // Debian resolves a machine's own name to 127.0.1.1.
         let is_own_name = node.parse::<SocketAddr>().is_err()
             && !node.starts_with("localhost:")

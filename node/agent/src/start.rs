@@ -4,6 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_resources::sites::{
+    self, ENDPOINT_ATTRIBUTE, KEY_ATTRIBUTE, METERED_ATTRIBUTE, NO_ENDPOINT, RELAY_ATTRIBUTE,
+    SITE_ATTRIBUTE,
+};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -19,8 +23,7 @@ use crate::identity::{DataDir, Identity};
 use crate::image_proxy::ImageProxy;
 use crate::metadata::Endpoint;
 use crate::monitor::Monitor;
-use crate::network::ProxyOnly;
-use crate::network::{self, TaskNetwork};
+use crate::network::{self, ProxyOnly, TaskNetwork};
 use crate::node_wire::Nodes;
 use crate::own_address::OwnAddress;
 use crate::runtime::choice::{self, Selected};
@@ -53,6 +56,7 @@ pub async fn run(
     let token = token.map_err(|error| AgentError::Config(format!("join: {error}")))?;
     let s3 = S3::of(&config)?;
     check(&config)?;
+    crate::dial::use_proxy(&config)?;
     let directory = DataDir::open(&config.data_dir)?;
     let mut identity = Identity::load(directory.identity())?;
     let enrollment = Enrollment::open(directory.path(), token, &identity)?.map(Arc::new);
@@ -103,6 +107,11 @@ pub async fn run(
         }
     };
     if let Err(AgentError::Removed(_)) = ended {
+        network::forget_key(&config.data_dir).map_err(|source| AgentError::DataDir {
+            doing: "remove the WireGuard key from",
+            path: config.data_dir.clone(),
+            source,
+        })?;
         remove_network(&config.data_dir).await?;
     }
     ended
@@ -110,8 +119,8 @@ pub async fn run(
 
 /// Resolves the names of the nodes, and waits at most [`RESOLVE_WAIT`].
 async fn resolve_nodes(config: &Config) {
-    let resolving =
-        futures::future::join_all(config.nodes.iter().map(|node| crate::dial::resolve(node)));
+    let hops = Vec::from_iter(config.nodes.iter().map(|node| crate::dial::first_hop(node)));
+    let resolving = futures::future::join_all(hops.iter().map(|hop| crate::dial::resolve(hop)));
     let _ = tokio::time::timeout(RESOLVE_WAIT, resolving).await;
 }
 
@@ -205,6 +214,11 @@ async fn join_network(
         return Ok(Err("task-network is off".to_owned()));
     }
     let opened = TaskNetwork::open(config, environment.runtime.bridge(), metadata_port).await;
+    let key = opened.as_ref().ok().and_then(TaskNetwork::public_key);
+    environment
+        .host
+        .attributes
+        .extend(key.map(|key| (KEY_ATTRIBUTE.to_owned(), key)));
     Ok(opened
         .map(|network| environment.runtime.use_network(network))
         .map_err(|error| error.to_string()))
@@ -237,7 +251,31 @@ async fn remove_network(data_dir: &Path) -> Result<(), AgentError> {
         })
 }
 
-fn check(config: &Config) -> Result<(), AgentError> {
+/// Validates the attributes that describe the machine's site.
+fn check_site(config: &Config) -> Result<(), String> {
+    let attribute = |name: &str| config.attributes.get(name).map(String::as_str);
+    if attribute(ENDPOINT_ATTRIBUTE)
+        .is_some_and(|it| it != NO_ENDPOINT && sites::parse_endpoint(it).is_none())
+    {
+        return Err(format!(
+            "the attribute {ENDPOINT_ATTRIBUTE} must be HOST, HOST:PORT or {NO_ENDPOINT}"
+        ));
+    }
+    if attribute(RELAY_ATTRIBUTE).is_some_and(|it| !matches!(it, "true" | "false")) {
+        return Err(format!(
+            "the attribute {RELAY_ATTRIBUTE} must be true or false"
+        ));
+    }
+    if attribute(KEY_ATTRIBUTE).is_some() {
+        return Err(format!(
+            "the agent sets the attribute {KEY_ATTRIBUTE} itself"
+        ));
+    }
+    attribute(SITE_ATTRIBUTE).map_or(Ok(()), sites::check_site_name)
+}
+
+pub(crate) fn check(config: &Config) -> Result<(), AgentError> {
+    check_site(config).map_err(AgentError::Config)?;
     if config
         .task_mtu
         .is_some_and(|mtu| !(576..=65_000).contains(&mtu))
@@ -372,6 +410,7 @@ fn local_environment<R: Runtime>(
     for name in of_agent
         .into_iter()
         .chain(s3)
+        .chain(config.metered.then_some(METERED_ATTRIBUTE))
         .map(str::to_owned)
         .chain(runtime.capabilities())
     {

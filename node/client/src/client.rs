@@ -22,6 +22,7 @@ use crate::config::{ClientConfig, ConfigError, Endpoint};
 use crate::error::ClientError;
 use crate::identity::{self, Identity};
 use crate::message::Message;
+use crate::proxy::Connector;
 use crate::sign::Signer;
 use crate::tls::{self, Roots};
 
@@ -55,7 +56,7 @@ pub struct Client {
 type OnNodes = dyn Fn(&[&str]) + Send + Sync;
 
 pub(crate) struct Shared {
-    pub(crate) http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    pub(crate) http: legacy::Client<HttpsConnector<Connector>, Full<Bytes>>,
     pub(crate) endpoints: Vec<Endpoint>,
     /// The endpoint that answered last, where the next call begins.
     pub(crate) preferred: AtomicUsize,

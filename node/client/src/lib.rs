@@ -18,6 +18,7 @@ mod identity;
 mod message;
 mod pages;
 mod profile;
+mod proxy;
 mod session;
 mod sign;
 mod tls;
@@ -32,6 +33,7 @@ pub use events::{EventQuery, Events, ToldEvent};
 pub use identity::Identity;
 pub use pages::DESCRIBED_AT_ONCE;
 pub use profile::with_profile;
+pub use proxy::HttpProxy;
 pub use session::{SessionEvent, SessionInput, SessionOutput, TerminalSize};
 pub use wait::{TaskStatus, WaitError};
 

@@ -9,6 +9,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
 
+use crate::proxy::{self, Connector};
+
 /// Which CAs are trusted.
 pub(crate) enum Roots<'a> {
     /// No CAs, because no endpoint uses HTTPS.
@@ -20,7 +22,7 @@ pub(crate) enum Roots<'a> {
 pub(crate) fn connector(
     mut http: HttpConnector,
     roots: &Roots<'_>,
-) -> Result<HttpsConnector<HttpConnector>, String> {
+) -> Result<HttpsConnector<Connector>, String> {
     #[expect(
         deprecated,
         reason = "ring has no post-quantum key exchange, but aws-lc-rs adds a long C build to the gate"
@@ -48,7 +50,7 @@ pub(crate) fn connector(
         .with_tls_config(builder.with_no_client_auth())
         .https_or_http()
         .enable_http1()
-        .wrap_connector(http))
+        .wrap_connector(proxy::connector(http)))
 }
 
 fn bundle(path: &Path) -> Result<RootCertStore, String> {

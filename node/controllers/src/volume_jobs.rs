@@ -14,6 +14,7 @@ use quorate_services::Context;
 use quorate_services::records::{Changes, Record};
 use quorate_services::volumes::ownership::identity;
 use quorate_services::volumes::policy::BLOB_STORE;
+use quorate_services::volumes::pulls;
 use quorate_services::volumes::repository::{is_missing, lost_files, remove_lost_files};
 use quorate_services::volumes::retention::record_backup;
 use quorate_services::volumes::rows::{self, Job, JobKind, JobVolume, Phase, Saved, Volume};
@@ -77,6 +78,11 @@ impl<'a> Pass<'a> {
     fn advance(mut self) -> Option<Command> {
         let phase = self.job.phase()?;
         match self.check(phase).transpose() {
+            None if phase == Phase::Pending
+                && pulls::announce(self.cx.state, &self.record, &mut self.changes) =>
+            {
+                self.changes.expect(&self.record);
+            }
             None if self.commands.is_empty() => return None,
             None => self.changes.expect(&self.record),
             Some(result) => {
@@ -146,7 +152,7 @@ impl<'a> Pass<'a> {
             return Err(format!("no task has run for {} s", OUTAGE_MAX_MS / 1000));
         }
         let is_done = match phase {
-            Phase::Pending => true,
+            Phase::Pending => pulls::are_done(self.cx.state, &self.job)?,
             Phase::Stopping | Phase::Returning => {
                 self.job.kind == JobKind::Recover || self.stop_tasks()
             }

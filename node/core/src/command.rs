@@ -30,7 +30,7 @@ use crate::time::Millis;
 use crate::version::{Raise, StateVersion};
 
 pub use access_key::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, NewAccessKey};
-pub use agent::{ContainerObserved, NewInstance, TaskObserved};
+pub use agent::{ContainerObserved, NewInstance, PullReport, TaskObserved};
 pub use capacity::{NewProvider, NewWaiting, QueueStep, TaskDemand};
 pub use node::{Joining, NodeChange, NodeRejection};
 pub use proxy::{ProxyAssignment, ProxyReport, Verdict};
@@ -401,6 +401,8 @@ pub enum Command {
         /// A condition that will become a fault.
         warning: Option<String>,
     },
+    /// Records the end of a pull that precedes the stop of a task.
+    ReportPull(Box<PullReport>),
     /// Records the copies of sticky volumes on an instance.
     ReportVolumes {
         /// The reporting agent's instance.

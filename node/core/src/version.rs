@@ -54,8 +54,10 @@ impl StateVersion {
     pub const CLAIMS: Self = Self(17);
     /// Adds projects, the clusters that own rows and families, and the seeds of volume copies.
     pub const PROJECTS: Self = Self(18);
+    /// Adds sites, the encrypted task network, and pulls that precede the stop of a task.
+    pub const SITES: Self = Self(19);
     /// The newest version in a release build. Builds for upgrade tests support one version more.
-    pub const CURRENT: Self = Self::PROJECTS;
+    pub const CURRENT: Self = Self::SITES;
     /// The newest version that this build supports.
     pub const NEWEST: Self = Self(Self::CURRENT.0 + cfg!(feature = "next-version") as u32);
 }

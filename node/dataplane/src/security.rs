@@ -100,8 +100,17 @@ impl Policy {
                 }
                 Some(Value::Host(host)) => {
                     let subnet = host.subnet.and_then(|subnet| subnet.net());
+                    // The private address of a machine at another site may belong to any device here.
+                    let is_remote = host.is_at_other_site && host.wireguard.is_some();
+                    let address = |subnet| {
+                        if is_remote {
+                            crate::gateway(subnet)
+                        } else {
+                            host.address.into()
+                        }
+                    };
                     self.hosts
-                        .extend(subnet.map(|subnet| (key.clone(), (host.address.into(), subnet))));
+                        .extend(subnet.map(|subnet| (key.clone(), (address(subnet), subnet))));
                 }
                 _ => {}
             }

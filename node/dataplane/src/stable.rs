@@ -33,8 +33,8 @@ pub struct Translation {
 pub struct StableAddresses {
     /// The stable address of each Cloud Map service.
     addresses: BTreeMap<String, Ipv4Addr>,
-    /// By service and key: each member, and whether it is healthy. A service can get its address after its members.
-    members: BTreeMap<(String, String), (Destination, bool)>,
+    /// By service and key: each member, whether it is healthy, and whether it is at this site. A service can get its address after its members.
+    members: BTreeMap<(String, String), (Destination, (bool, bool))>,
     records: Records,
     /// `ingress` and `gateways` are keyed by instance id.
     ingress: BTreeMap<String, Ingress>,
@@ -90,7 +90,7 @@ impl StableAddresses {
                     set(
                         &mut self.members,
                         (of.service.clone(), key.to_owned()),
-                        is_added.then_some((destination, one.is_healthy)),
+                        is_added.then_some((destination, (one.is_healthy, !one.is_at_other_site))),
                     );
                 }
                 return one
@@ -140,7 +140,12 @@ impl StableAddresses {
                         address,
                         is_starting: false,
                     },
-                    (is_own || one.is_available, works, is_own),
+                    (
+                        is_own || one.is_available,
+                        works,
+                        is_own,
+                        !one.is_at_other_site,
+                    ),
                 ))
             });
             Some((

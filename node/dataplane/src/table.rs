@@ -36,6 +36,8 @@ pub struct OwnNetwork {
     pub range: Ipv4Net,
     /// The UDP port of vxlan.
     pub vxlan_port: u16,
+    /// Whether the network uses WireGuard instead of vxlan.
+    pub is_encrypted: bool,
 }
 
 /// The address of the instance that has this subnet.
@@ -160,6 +162,7 @@ impl Table {
             subnet: host.subnet?.net()?,
             range: host.range?.net()?,
             vxlan_port: host.vxlan_port.try_into().ok()?,
+            is_encrypted: host.wireguard.is_some(),
         })
     }
 }

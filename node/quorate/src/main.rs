@@ -67,7 +67,7 @@ enum Command {
     Env(env::EnvArgs),
     /// Create a new cluster, with this machine as its first node. Prints the commands with which other machines join. The cluster
     /// gets its own certificate authority, and the node listens on all addresses by default
-    Init(Box<server::ServerArgs>),
+    Init(Box<setup::InitArgs>),
     /// Join this machine to a cluster as a node or an agent. The token determines the cluster and the role
     Join(setup::JoinArgs),
     /// Create, list and revoke the tokens with which machines join
@@ -397,7 +397,7 @@ fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Server(args) => node_runtime(args.die_with)?.block_on(server::run(*args)),
         Command::Agent(args) => agent_runtime(args.die_with)?.block_on(agent::run(*args)),
-        Command::Init(args) => node_runtime(args.die_with)?.block_on(setup::init(*args)),
+        Command::Init(args) => node_runtime(args.server.die_with)?.block_on(setup::init(*args)),
         Command::Join(args) => match args.parse()? {
             Joining::Node(token, args) => {
                 node_runtime(args.die_with)?.block_on(setup::join_as_node(token, *args))

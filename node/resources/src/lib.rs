@@ -80,9 +80,11 @@ pub mod events;
 pub mod extensions;
 pub mod host_paths;
 pub mod ids;
+pub mod images;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod route53;
 pub mod shared_ports;
+pub mod sites;
 pub mod time;
 
 use serde::de::DeserializeOwned;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::entropy;
 use crate::gateway::Gateway;
 
-/// While this file is in the data directory, founding is not finished.
+/// While this file is in the data directory, founding is not finished. It holds the input of ConfigureNetwork, or nothing.
 pub(crate) const MARKER: &str = "founding";
 /// The tokens as JSON, for `quorate init` to print and remove.
 pub const FIRST_TOKENS: &str = "first-join-tokens";
@@ -47,6 +47,13 @@ async fn attempt(consensus: &Consensus, gateway: &Gateway, data_dir: &Path) -> R
         .submit(vec![item], Instant::now() + TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
+    let network = std::fs::read(data_dir.join(MARKER)).map_err(|error| error.to_string())?;
+    if let Ok(input) = serde_json::from_slice(&network) {
+        let configured = gateway
+            .call_internally("node/init", None, "ConfigureNetwork", input, None)
+            .await;
+        configured.map_err(|status| status.message().to_owned())?;
+    }
     let mut tokens = json!({});
     for (role, uses) in [("node", NODE_USES), ("agent", AGENT_USES)] {
         let made = gateway

@@ -8,6 +8,8 @@ use quorate_core::state::{InstanceStatus, State};
 
 /// The interval in a small fleet.
 pub(crate) const SHORTEST: Duration = Duration::from_secs(1);
+/// The interval on a metered line. It is longer than the interval of any fleet.
+pub(crate) const METERED: Duration = Duration::from_secs(10);
 /// Pairs of a fleet size, and the interval in seconds for fleets above that size.
 const STEPS: [(usize, u64); 3] = [(2500, 6), (500, 3), (250, 2)];
 /// The longest interval for which the liveness timeouts are designed.

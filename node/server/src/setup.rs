@@ -8,6 +8,7 @@ use quorate_pki::{Credential, JoinToken, PrivateKey, Trust};
 use quorate_proto::machine::machines_client::MachinesClient;
 use quorate_proto::machine::{InviteReply, InviteRequest};
 use quorate_raft::StartError;
+use quorate_resources::sites::NetworkConfiguration;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
@@ -15,12 +16,11 @@ use tonic::Code;
 use crate::config::{Config, ConfigError, Token};
 use crate::disaster::Restored;
 use crate::files::Fs;
-use crate::founding;
 use crate::joining::{self, JoinError};
 use crate::listeners::{self, BeginError, Listeners};
 use crate::security::connect_as_stranger;
 use crate::security::store::{self, Stored};
-use crate::{ServerError, own_address};
+use crate::{ServerError, founding, own_address};
 
 /// How long a joining machine tries nodes that do not answer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -29,13 +29,28 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Prepares the data directory so that the node's next start founds a closed (TLS-only) cluster. Sets `advertise` if the node
 /// listens on all addresses.
 pub fn prepare_founding(config: &mut Config) -> Result<(), ServerError> {
+    prepare_founding_with(config, &NetworkConfiguration::default())
+}
+
+/// Like [`prepare_founding`], for a cluster that starts with these network settings.
+pub fn prepare_founding_with(
+    config: &mut Config,
+    network: &NetworkConfiguration,
+) -> Result<(), ServerError> {
     prepare(config, &[])?;
     let stored = Stored {
         settings: Settings::founded(),
         has_verified_nodes: true,
     };
-    let written = store::save(&config.data_dir, &stored)
-        .and_then(|()| write_secret(&config.data_dir.join(founding::MARKER), ""));
+    let input = (*network != NetworkConfiguration::default()).then(|| {
+        serde_json::json!({"encrypted": network.is_encrypted, "publicAddresses": network.public_addresses}).to_string()
+    });
+    let written = store::save(&config.data_dir, &stored).and_then(|()| {
+        write_secret(
+            &config.data_dir.join(founding::MARKER),
+            &input.unwrap_or_default(),
+        )
+    });
     Ok(written.map_err(|source| BeginError::DataDirectory {
         path: config.data_dir.clone(),
         source,

@@ -38,6 +38,11 @@ pub struct Ingress {
     /// its proxy serves the stable addresses of internal balancers
     #[prost(bool, tag = "7")]
     pub has_gateway_ports: bool,
+    #[prost(string, tag = "8")]
+    pub site: ::prost::alloc::string::String,
+    /// than the instance that receives the table
+    #[prost(bool, tag = "9")]
+    pub is_at_other_site: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Targets {
@@ -63,6 +68,9 @@ pub struct Target {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// the target's site, if it is not the site of the instance that receives the table
+    #[prost(string, optional, tag = "6")]
+    pub other_site: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectClient {
@@ -284,7 +292,7 @@ pub mod table_entry {
     }
 }
 /// The key is the instance's id.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Host {
     #[prost(fixed32, tag = "1")]
     pub address: u32,
@@ -294,6 +302,24 @@ pub struct Host {
     pub range: ::core::option::Option<Cidr>,
     #[prost(uint32, tag = "4")]
     pub vxlan_port: u32,
+    /// than the instance that receives the table
+    #[prost(bool, tag = "5")]
+    pub is_at_other_site: bool,
+    /// present on every host while the task network is encrypted
+    #[prost(message, optional, tag = "6")]
+    pub wireguard: ::core::option::Option<Wireguard>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Wireguard {
+    /// base64; empty: the instance has no WireGuard
+    #[prost(string, tag = "1")]
+    pub public_key: ::prost::alloc::string::String,
+    /// the HOST:PORT that other sites connect to; empty: none
+    #[prost(string, tag = "2")]
+    pub public_endpoint: ::prost::alloc::string::String,
+    /// it forwards between sites that have no public endpoint
+    #[prost(bool, tag = "3")]
+    pub is_relay: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Interface {
@@ -325,6 +351,9 @@ pub struct Endpoint {
     /// it is behind a stable address, and may not listen yet
     #[prost(bool, tag = "6")]
     pub is_starting: bool,
+    /// as in Host
+    #[prost(bool, tag = "7")]
+    pub is_at_other_site: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Registration {
@@ -1769,6 +1798,37 @@ pub struct Heartbeat {
     /// from the node, as in Welcome
     #[prost(uint64, tag = "17")]
     pub cluster_time_ms: u64,
+    /// from the node, until it has recorded their ends; the agent abandons any other pull
+    #[prost(message, repeated, tag = "18")]
+    pub pull_orders: ::prost::alloc::vec::Vec<PullOrder>,
+    #[prost(message, repeated, tag = "19")]
+    pub pull_reports: ::prost::alloc::vec::Vec<PullReport>,
+    /// from the agent: the instances that it connects to in vain with WireGuard
+    #[prost(string, repeated, tag = "20")]
+    pub peers_without_handshake: ::prost::alloc::vec::Vec<
+        ::prost::alloc::string::String,
+    >,
+}
+/// Pull the images of the task that will replace a running task. `successor` has the running task's id, and only what a pull needs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PullOrder {
+    #[prost(message, optional, tag = "1")]
+    pub successor: ::core::option::Option<Assignment>,
+    #[prost(uint64, tag = "2")]
+    pub deployment: u64,
+    #[prost(uint32, tag = "3")]
+    pub attempt: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullReport {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub deployment: u64,
+    #[prost(uint32, tag = "3")]
+    pub attempt: u32,
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
 }
 /// A `problem` keeps tasks from starting, and a `warning` will become a problem. Each is empty if there is none.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1871,6 +1931,9 @@ pub struct Request {
     pub id: u64,
     #[prost(string, tag = "2")]
     pub task_id: ::prost::alloc::string::String,
+    /// the request concerns the successor of a PullOrder
+    #[prost(bool, tag = "9")]
+    pub is_for_successor: bool,
     #[prost(oneof = "request::Kind", tags = "3, 4, 5, 6, 7, 8")]
     pub kind: ::core::option::Option<request::Kind>,
 }

@@ -26,6 +26,9 @@ pub struct CertifyReply {
     /// this connection now has the rights of the certificate, which saves a handshake
     #[prost(bool, tag = "5")]
     pub certifies_connection: bool,
+    /// the task network needs WireGuard
+    #[prost(bool, tag = "6")]
+    pub encrypts_network: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteRequest {

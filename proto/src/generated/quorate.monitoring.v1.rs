@@ -432,6 +432,9 @@ pub struct SessionRequest {
     /// instead of `command`, so that a release that drops this field runs nothing
     #[prost(message, optional, tag = "10")]
     pub as_user: ::core::option::Option<UserCommand>,
+    /// the agent may call Attach at any node
+    #[prost(bool, tag = "11")]
+    pub may_relay: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserCommand {
@@ -453,6 +456,12 @@ pub struct Accept {
     pub token: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub session_id: ::prost::alloc::string::String,
+    /// from SessionRequest; a node with another peer address relays the session
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    /// set by the relaying node, which has authenticated the agent
+    #[prost(string, tag = "4")]
+    pub instance_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SessionFrame {
@@ -1127,6 +1136,32 @@ pub mod node_monitoring_client {
                 .insert(GrpcMethod::new("quorate.monitoring.v1.NodeMonitoring", "Ask"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn relay(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::SessionFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SessionFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.monitoring.v1.NodeMonitoring/Relay",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("quorate.monitoring.v1.NodeMonitoring", "Relay"),
+                );
+            self.inner.streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1146,6 +1181,16 @@ pub mod node_monitoring_server {
             &self,
             request: tonic::Request<super::NodeRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeReply>, tonic::Status>;
+        /// Server streaming response type for the Relay method.
+        type RelayStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::SessionFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        async fn relay(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::SessionFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::RelayStream>, tonic::Status>;
     }
     /// Each request concerns only what the called node holds.
     #[derive(Debug)]
@@ -1264,6 +1309,54 @@ pub mod node_monitoring_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.monitoring.v1.NodeMonitoring/Relay" => {
+                    #[allow(non_camel_case_types)]
+                    struct RelaySvc<T: NodeMonitoring>(pub Arc<T>);
+                    impl<
+                        T: NodeMonitoring,
+                    > tonic::server::StreamingService<super::SessionFrame>
+                    for RelaySvc<T> {
+                        type Response = super::SessionFrame;
+                        type ResponseStream = T::RelayStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::SessionFrame>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeMonitoring>::relay(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RelaySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -35,6 +35,7 @@ mod restart;
 mod runbook;
 mod security;
 mod services;
+mod sites;
 mod slow_fsync;
 mod startup;
 mod terraform;

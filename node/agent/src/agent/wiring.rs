@@ -221,7 +221,15 @@ pub(crate) async fn run_with<R: Runtime>(
     let inspection = Arc::new(Inspection::default());
     let inspecting = Box::pin(Arc::clone(&inspection).run(Arc::clone(&runtime)));
     servers.spawn(async move { match inspecting.await {} });
+    let launcher = Arc::new(Launcher {
+        runtime: Arc::clone(&runtime),
+        node,
+        metadata: endpoint,
+        s3: services.s3,
+        images: services.images.map(Arc::new),
+    });
     let session = Session {
+        pulls: crate::pulls::runner(launcher.for_successors()),
         inspection: Arc::clone(&inspection),
         host,
         addresses: nodes.recalled(&identity),
@@ -243,13 +251,7 @@ pub(crate) async fn run_with<R: Runtime>(
         has_key: services.has_key,
     };
     let agent = Agent {
-        launcher: Arc::new(Launcher {
-            runtime: Arc::clone(&runtime),
-            node,
-            metadata: endpoint,
-            s3: services.s3,
-            images: services.images,
-        }),
+        launcher,
         runtime,
         zone,
         monitor,

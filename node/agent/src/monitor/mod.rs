@@ -63,6 +63,7 @@ pub(crate) struct Monitor {
     connect: Connect,
     spools: Spools,
     traffic_directory: PathBuf,
+    is_metered: bool,
     pub(crate) contact: watch::Sender<Option<Contact>>,
     /// The containers that have a collector, by runtime id.
     tracked: Mutex<BTreeMap<String, Tracked>>,
@@ -82,6 +83,7 @@ impl Monitor {
                 u64::from(config.log_buffer_mib) << 20,
             ),
             traffic_directory: config.data_dir.join(crate::network::dataplane::DIRECTORY),
+            is_metered: config.metered,
             contact: watch::Sender::new(None),
             tracked: Mutex::default(),
             listed: Mutex::default(),

@@ -4,23 +4,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::select_ok;
 use quorate_proto::monitoring::agent_monitoring_client::AgentMonitoringClient;
 use quorate_proto::monitoring::session_frame::Body;
 use quorate_proto::monitoring::{Accept, SessionRequest};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::Monitor;
+use crate::connect::Wire;
 use crate::runtime::session_io::{Input, Output, SessionIo};
 
 const SESSIONS_MAX: usize = 256;
 /// How long session ids are remembered. This exceeds a token's lifetime, so that no token opens two sessions.
 const REMEMBERED: Duration = Duration::from_secs(300);
 const FRAMES_QUEUED: usize = 8;
+/// The head start of a direct connection to the client's node, which a LAN needs only a fraction of.
+const RELAY_AFTER: Duration = Duration::from_millis(250);
 const CONNECT_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -63,6 +68,26 @@ impl Sessions {
     }
 }
 
+/// Connects to the client's node. If that is slow or fails, connects to the address of the agent's session too, whose node relays.
+async fn open(monitor: &Monitor, request: &SessionRequest) -> Result<Wire, Status> {
+    let direct = monitor.connect.open(&request.node);
+    let own = monitor
+        .contact
+        .borrow()
+        .as_ref()
+        .map(|it| it.address.clone());
+    let Some(own) = own.filter(|it| request.may_relay && *it != request.node) else {
+        return direct.await;
+    };
+    let relayed = async {
+        sleep(RELAY_AFTER).await;
+        monitor.connect.open(&own).await
+    };
+    select_ok([direct.boxed(), relayed.boxed()])
+        .await
+        .map(|(wire, _)| wire)
+}
+
 async fn attach(
     monitor: &Monitor,
     token: String,
@@ -70,7 +95,7 @@ async fn attach(
     ended: CancellationToken,
 ) -> Result<(), Status> {
     let _end = ended.clone().drop_guard();
-    let mut client = AgentMonitoringClient::new(monitor.connect.open(&request.node).await?);
+    let mut client = AgentMonitoringClient::new(Box::pin(open(monitor, request)).await?);
     let (frames, queued) = mpsc::channel(FRAMES_QUEUED);
     let output = Output {
         frames,
@@ -80,6 +105,8 @@ async fn attach(
         .send(Body::Accept(Accept {
             token,
             session_id: request.id.clone(),
+            node: request.node.clone(),
+            instance_id: String::new(),
         }))
         .await;
     let inbound = Arc::new(Mutex::new(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_proto::monitoring::agent_monitoring_client::AgentMonitoringClient;
 use quorate_proto::monitoring::{ListenRequest, Shipment, UsageReport};
 use quorate_resources::backoff::Backoff;
+use quorate_resources::sites::METERED_USAGE_EVERY_S;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -166,7 +167,11 @@ async fn report(
     token: &str,
     readings: &mut Readings,
 ) -> Infallible {
-    let mut ticks = interval(SAMPLE_EVERY);
+    let mut ticks = interval(if monitor.is_metered {
+        Duration::from_secs(METERED_USAGE_EVERY_S)
+    } else {
+        SAMPLE_EVERY
+    });
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

@@ -12,10 +12,10 @@ use quorate_dataplane::{
     VIRTUAL_RANGE, gateway, real_range,
 };
 use quorate_proto::agent::table_entry::Value;
-use quorate_proto::agent::{Interface, Rule};
+use quorate_proto::agent::{Interface, Rule, Wireguard};
 
 use super::drains::Drains;
-use super::names::{VETH_PREFIX, VXLAN, table_name};
+use super::names::{OVERLAY, VETH_PREFIX, table_name};
 use super::probe::probe_address;
 use super::translations::{self, Translations};
 
@@ -29,6 +29,9 @@ pub(super) struct Peer {
     pub(super) instance: String,
     pub(super) host: Ipv4Addr,
     pub(super) subnet: Ipv4Net,
+    pub(super) is_at_other_site: bool,
+    /// Set while the task network is encrypted.
+    pub(super) wireguard: Option<Wireguard>,
 }
 
 pub(super) struct Firewall {
@@ -102,6 +105,8 @@ impl Firewall {
                             instance: key.clone(),
                             host: host.address.into(),
                             subnet,
+                            is_at_other_site: host.is_at_other_site,
+                            wireguard: host.wireguard.clone(),
                         }),
                     );
                 }
@@ -257,7 +262,7 @@ impl Firewall {
             "nat hook postrouting priority 100",
             &self.source_nat_rules(&veth),
         );
-        if !host.is_loopback() {
+        if !host.is_loopback() && !self.own.is_encrypted {
             // The sender of a vxlan packet can spoof any inner source. A container's packet would arrive with its machine's address.
             let refused = [
                 "ip saddr != @hosts".to_owned(),
@@ -339,7 +344,7 @@ impl Firewall {
             subnet.network()
         );
         let masquerade = format!(
-            "ip saddr {subnet} oifname != {veth} oifname != {{ \"{VXLAN}\", \"lo\" }} masquerade"
+            "ip saddr {subnet} oifname != {veth} oifname != {{ \"{OVERLAY}\", \"lo\" }} masquerade"
         );
         [proxy, masquerade]
     }

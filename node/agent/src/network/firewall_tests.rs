@@ -20,6 +20,7 @@ impl Fixture {
             subnet: net("10.0.0.0/24"),
             range: net("10.0.0.0/16"),
             vxlan_port: 6573,
+            is_encrypted: false,
         };
         let mut fixture = Self(Table::default(), Firewall::new(own, 51679));
         fixture.change([

@@ -1,4 +1,4 @@
-//! The devices and routes of one instance: a routed veth pair for each task, and a route over vxlan to each other machine.
+//! The devices and routes of one instance: a routed veth pair for each task, and a route over vxlan or WireGuard to each other machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -10,13 +10,23 @@ use quorate_dataplane::{OwnNetwork, STABLE_RANGE, VIRTUAL_RANGE, gateway};
 use quorate_proto::agent::Interface;
 
 use super::firewall::Peer;
-use super::names::{VXLAN, address_of_veth, task_mac, veth_name, vxlan_mac};
-use super::namespace;
+use super::names::{OVERLAY, address_of_veth, task_mac, veth_name, vxlan_mac};
 use super::netlink::{Link, Neighbours, Netlink, Route};
+use super::{namespace, wireguard};
 
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
+/// What carries packets to other machines.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overlay {
+    /// The machine is known only by loopback, or lacks the WireGuard that the cluster requires.
+    None,
+    Vxlan,
+    WireGuard,
+}
+
 pub(super) struct Links<'a> {
+    pub(super) overlay: Overlay,
     pub(super) netlink: &'a Netlink,
     pub(super) own: OwnNetwork,
     pub(super) mtu: u32,
@@ -28,22 +38,32 @@ impl Links<'_> {
         &self,
         hosts: &'p BTreeMap<String, Peer>,
     ) -> impl Iterator<Item = &'p Peer> + use<'p> {
-        let own = self.own.host;
-        hosts
-            .values()
-            .filter(move |peer| peer.host != own && !peer.host.is_loopback() && !own.is_loopback())
+        let (own, overlay) = (self.own, self.overlay);
+        hosts.values().filter(move |peer| {
+            !peer.host.is_loopback()
+                && match overlay {
+                    Overlay::None => false,
+                    Overlay::Vxlan => peer.host != own.host,
+                    Overlay::WireGuard => {
+                        peer.subnet != own.subnet && wireguard::key_of(peer).is_some()
+                    }
+                }
+        })
     }
 
-    /// Sets up forwarding, the gateway's address and the routes to all other instances. Idempotent.
-    pub(super) async fn sync_host(&self, hosts: &BTreeMap<String, Peer>) -> io::Result<()> {
+    /// Sets up forwarding, the gateway's address and the routes to all other instances. Returns the overlay's device. Idempotent.
+    pub(super) async fn sync_host(&self, hosts: &BTreeMap<String, Peer>) -> io::Result<Link> {
         if fs::read_to_string(FORWARDING)?.trim() != "1" {
             fs::write(FORWARDING, "1")?;
         }
-        // A machine that is known only by loopback has no peers.
-        let device = if self.own.host.is_loopback() {
-            existing(self.netlink, "lo").await?
-        } else {
-            self.vxlan().await?
+        let device = match self.overlay {
+            Overlay::None if self.own.host.is_loopback() => existing(self.netlink, "lo").await?,
+            Overlay::None => {
+                self.delete_overlay_unless(|_| false).await?;
+                existing(self.netlink, "lo").await?
+            }
+            Overlay::Vxlan => self.vxlan().await?,
+            Overlay::WireGuard => self.wireguard().await?,
         };
         self.set_gateway(&device).await?;
         let mut wanted = BTreeSet::from([
@@ -59,28 +79,14 @@ impl Links<'_> {
                 via: None,
             },
         ]);
-        if device.name == VXLAN {
-            let entries = |key: fn(&Peer) -> Ipv4Addr| {
-                self.remote(hosts)
-                    .map(|peer| (key(peer), vxlan_mac(peer.host)))
-                    .collect()
-            };
-            self.netlink
-                .sync_neighbours(device.index, Neighbours::Fdb, entries(|peer| peer.host))
-                .await?;
-            self.netlink
-                .sync_neighbours(
-                    device.index,
-                    Neighbours::Arp,
-                    entries(|peer| gateway(peer.subnet)),
-                )
-                .await?;
-            wanted.extend(self.remote(hosts).map(|peer| Route {
-                destination: peer.subnet,
-                link: Some(device.index),
-                via: Some(gateway(peer.subnet)),
-            }));
+        if self.overlay == Overlay::Vxlan {
+            self.sync_neighbours(&device, hosts).await?;
         }
+        wanted.extend(self.remote(hosts).map(|peer| Route {
+            destination: peer.subnet,
+            link: Some(device.index),
+            via: (self.overlay == Overlay::Vxlan).then(|| gateway(peer.subnet)),
+        }));
         for (route, is_ours) in self.netlink.routes().await? {
             if is_ours && !wanted.remove(&route) && route.link == Some(device.index) {
                 self.netlink.delete_route(route).await?;
@@ -91,21 +97,60 @@ impl Links<'_> {
                 .add_route(route, gateway(self.own.subnet))
                 .await?;
         }
-        Ok(())
+        Ok(device)
+    }
+
+    async fn sync_neighbours(
+        &self,
+        vxlan: &Link,
+        hosts: &BTreeMap<String, Peer>,
+    ) -> io::Result<()> {
+        let entries = |key: fn(&Peer) -> Ipv4Addr| {
+            self.remote(hosts)
+                .map(|peer| (key(peer), vxlan_mac(peer.host)))
+                .collect()
+        };
+        self.netlink
+            .sync_neighbours(vxlan.index, Neighbours::Fdb, entries(|peer| peer.host))
+            .await?;
+        self.netlink
+            .sync_neighbours(
+                vxlan.index,
+                Neighbours::Arp,
+                entries(|peer| gateway(peer.subnet)),
+            )
+            .await
+    }
+
+    /// Returns whether the overlay's device is missing afterwards.
+    async fn delete_overlay_unless(&self, is_right: impl Fn(&Link) -> bool) -> io::Result<bool> {
+        match self.netlink.link(OVERLAY).await? {
+            Some(link) if is_right(&link) => Ok(false),
+            Some(outdated) => self.netlink.delete_link(&outdated).await.map(|()| true),
+            None => Ok(true),
+        }
+    }
+
+    async fn wireguard(&self) -> io::Result<Link> {
+        if self
+            .delete_overlay_unless(|link| link.wireguard.is_some())
+            .await?
+        {
+            wireguard::create(self.netlink).await?;
+            disable_ipv6(OVERLAY)?;
+        }
+        let link = existing(self.netlink, OVERLAY).await?;
+        self.set_up(&link).await.map(|()| link)
     }
 
     async fn vxlan(&self) -> io::Result<Link> {
         let OwnNetwork {
             host, vxlan_port, ..
         } = self.own;
-        let found = self.netlink.link(VXLAN).await?;
-        if found
-            .as_ref()
-            .is_none_or(|link| link.vxlan != (Some(host), Some(vxlan_port)))
+        if self
+            .delete_overlay_unless(|link| link.vxlan == (Some(host), Some(vxlan_port)))
+            .await?
         {
-            if let Some(outdated) = found {
-                self.netlink.delete_link(&outdated).await?;
-            }
             // Another agent on this machine may create the device first.
             self.netlink
                 .add_vxlan(host, vxlan_port)
@@ -117,9 +162,9 @@ impl Links<'_> {
                         Err(error)
                     }
                 })?;
-            disable_ipv6(VXLAN)?;
+            disable_ipv6(OVERLAY)?;
         }
-        let link = existing(self.netlink, VXLAN).await?;
+        let link = existing(self.netlink, OVERLAY).await?;
         self.set_up(&link).await.map(|()| link)
     }
 
@@ -316,7 +361,7 @@ fn netlink_in(namespace: &File) -> io::Result<Netlink> {
     })
 }
 
-/// Removes a subnet's links and gateway. With `is_last`, also removes the vxlan device and the routes that all agents share.
+/// Removes a subnet's links and gateway. With `is_last`, also removes the overlay's device and the routes that all agents share.
 pub(super) async fn remove(netlink: &Netlink, subnet: Ipv4Net, is_last: bool) -> io::Result<()> {
     for (_, link) in veths(netlink, subnet).await? {
         netlink.delete_link(&link).await?;
@@ -327,7 +372,7 @@ pub(super) async fn remove(netlink: &Netlink, subnet: Ipv4Net, is_last: bool) ->
         }
     }
     if is_last {
-        if let Some(link) = netlink.link(VXLAN).await? {
+        if let Some(link) = netlink.link(OVERLAY).await? {
             netlink.delete_link(&link).await?;
         }
         for (route, _) in netlink

@@ -18,6 +18,11 @@ pub trait NetworkMember: Send + Sync {
         None
     }
 
+    /// The instances that this machine connects to in vain with WireGuard.
+    fn peers_without_handshake(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The proxy status to send with the next heartbeat.
     fn proxy_status(&self) -> Option<ProxyStatus> {
         None

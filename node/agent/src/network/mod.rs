@@ -22,6 +22,7 @@ mod proxy_only;
 mod subnet;
 mod support;
 mod translations;
+mod wireguard;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -31,7 +32,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
-use quorate_dataplane::{JournalWriter, Table, gateway};
+use quorate_dataplane::{JournalWriter, OwnNetwork, Table, gateway};
 use quorate_proto::agent::table_entry::Value;
 use quorate_proto::agent::{NetworkCheck, NetworkOffer, ProxyStatus, TableUpdate};
 use tokio::sync::watch;
@@ -46,7 +47,9 @@ use self::netlink::Netlink;
 use self::probe::Checks;
 pub(crate) use self::proxy_only::ProxyOnly;
 use self::subnet::Subnet;
-use crate::config::Config;
+use self::wireguard::Tunnel;
+pub(crate) use self::wireguard::forget_key;
+use crate::config::{Config, RuntimeChoice, TaskNetworkChoice};
 use crate::runtime::{Docker, TaskId};
 
 /// The outer IP, UDP and vxlan headers, and the inner Ethernet header.
@@ -62,6 +65,9 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) struct TaskNetwork {
     config: Config,
     offer: NetworkOffer,
+    /// `None` on a machine without WireGuard.
+    key: Option<wireguard::PrivateKey>,
+    without_handshake: parking_lot::Mutex<Vec<String>>,
     /// The MTU of task interfaces; `None` until an interface has this machine's address.
     mtu: parking_lot::Mutex<Option<u32>>,
     metadata_port: u16,
@@ -104,9 +110,17 @@ impl TaskNetwork {
         let netlink = Netlink::connect()?;
         let offer = support::examine(&netlink, config, bridge.map(|bridge| bridge.addr())).await?;
         let (journal, table) = JournalWriter::open(&config.data_dir.join(DIRECTORY));
+        let key = match wireguard::is_supported().await {
+            true => wireguard::PrivateKey::load(&config.data_dir)
+                .inspect_err(|error| warn!(%error, "cannot store a WireGuard key"))
+                .ok(),
+            false => None,
+        };
         Ok(Self {
             config: config.clone(),
             offer,
+            key,
+            without_handshake: parking_lot::Mutex::default(),
             mtu: parking_lot::Mutex::default(),
             metadata_port,
             netlink,
@@ -122,6 +136,11 @@ impl TaskNetwork {
             drained: parking_lot::Mutex::default(),
             detached: watch::Sender::default(),
         })
+    }
+
+    /// The public WireGuard key in base64, if the machine has WireGuard.
+    pub(crate) fn public_key(&self) -> Option<String> {
+        self.key.as_ref().map(|it| it.public().base64())
     }
 
     /// Follows the table, repairs, and runs checks. It starts with the table on disk, so it needs no node.
@@ -153,6 +172,10 @@ impl TaskNetwork {
                 .filter(|one| one.is_filtering)
                 .map(|one| gateway(one.own.subnet));
             self.dataplane.note(&installed.table, error.clone());
+            let tunnel = installed.subnet.as_ref().and_then(|it| it.tunnel.as_ref());
+            *self.without_handshake.lock() = tunnel
+                .map(Tunnel::peers_without_handshake)
+                .unwrap_or_default();
             drop(installed);
             self.status.send_modify(|status| {
                 if let Some(error) = error.as_ref().filter(|_| error != status.error) {
@@ -235,7 +258,7 @@ impl TaskNetwork {
             return written.and(self.dataplane.ensure_for_ingress(table).await);
         };
         if subnet.is_none() || self.mtu.lock().is_none() {
-            let mtu = support::task_mtu(&self.netlink, &self.config, own.host)
+            let mtu = support::task_mtu(&self.netlink, &self.config, own)
                 .await
                 .unwrap_or_default();
             if std::mem::replace(&mut *self.mtu.lock(), mtu) != mtu {
@@ -250,7 +273,7 @@ impl TaskNetwork {
             None => {
                 info!(subnet = %own.subnet, mtu = self.mtu(), "joining the task network");
                 repair = Some(true);
-                subnet.insert(Subnet::claim(own, table, self.mtu(), self.metadata_port)?)
+                subnet.insert(self.claim(own, table)?)
             }
         };
         if let Some(is_thorough) = repair {
@@ -272,6 +295,14 @@ impl TaskNetwork {
                 self.dataplane.directory.display()
             ))
         })
+    }
+
+    fn claim(&self, own: OwnNetwork, table: &Table) -> io::Result<Subnet> {
+        let tunnel = self
+            .key
+            .clone()
+            .map(|key| Tunnel::new(key, self.config.metered));
+        Subnet::claim(own, table, self.mtu(), self.metadata_port, tunnel)
     }
 
     /// Gives up the claim on the subnet, so that [`remove`] takes the subnet down.
@@ -371,8 +402,36 @@ impl NetworkMember for TaskNetwork {
         Some(status)
     }
 
+    fn peers_without_handshake(&self) -> Vec<String> {
+        self.without_handshake.lock().clone()
+    }
+
     fn check(&self) -> Option<NetworkCheck> {
         self.checks.recent()
+    }
+}
+
+/// The bytes that the overlay adds to a task's packet.
+fn overhead(own: OwnNetwork) -> u32 {
+    if own.is_encrypted {
+        wireguard::OVERHEAD
+    } else {
+        VXLAN_OVERHEAD
+    }
+}
+
+/// Says why a machine with these settings cannot join an encrypted task network.
+pub(crate) async fn encryption_problem(config: &Config) -> Option<&'static str> {
+    if config.runtime == RuntimeChoice::Process || config.task_network == TaskNetworkChoice::Off {
+        Some(
+            "the cluster encrypts its task network, which this machine's settings do not join. Its tasks will get no traffic from load balancers or DNS names",
+        )
+    } else if wireguard::is_supported().await {
+        None
+    } else {
+        Some(
+            "the cluster encrypts its task network, and this machine has no WireGuard. Its tasks will get no addresses, and no traffic from load balancers or DNS names\n  fix: use Linux 5.6 or newer, or install wireguard-go. Then restart the agent",
+        )
     }
 }
 

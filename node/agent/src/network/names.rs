@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-/// The vxlan device. Agents on one machine share it.
-pub(super) const VXLAN: &str = "quorate0";
+/// The vxlan or WireGuard device. Agents on one machine share a vxlan device.
+pub(super) const OVERLAY: &str = "quorate0";
 pub(super) const VETH_PREFIX: &str = "qtask";
 /// The link by which a probe stands in for another machine.
 pub(super) const OUTSIDE_PROBE_PREFIX: &str = "qprobe";

@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::names::{VETH_PREFIX, VXLAN, subnets_in, table_name};
+use super::names::{OVERLAY, VETH_PREFIX, subnets_in, table_name};
 use super::probe::probe_address;
 
 const COMMAND_LIMIT: Duration = Duration::from_secs(20);
@@ -131,7 +131,7 @@ pub(super) async fn set_docker_exceptions(are_wanted: bool) -> io::Result<()> {
         return Ok(());
     };
     let veths = format!("{VETH_PREFIX}+");
-    for (direction, link) in [("-i", veths.as_str()), ("-o", &veths), ("-o", VXLAN)] {
+    for (direction, link) in [("-i", veths.as_str()), ("-o", &veths), ("-o", OVERLAY)] {
         let count = listing
             .lines()
             .filter(|line| line.ends_with(&format!("{DOCKER_CHAIN} {direction} {link} -j ACCEPT")))

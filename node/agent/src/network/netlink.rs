@@ -11,7 +11,7 @@ use ipnet::Ipv4Net;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::AddressAttribute;
 use rtnetlink::packet_route::link::{
-    InfoData, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+    InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourState,
@@ -21,11 +21,13 @@ use rtnetlink::packet_route::route::{
     RouteType,
 };
 use rtnetlink::{
-    AddressMessageBuilder, Handle, LinkUnspec, LinkVeth, LinkVxlan, RouteMessageBuilder,
+    AddressMessageBuilder, Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard,
+    RouteMessageBuilder,
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::names::{VXLAN, vxlan_mac};
+use super::names::{OVERLAY, vxlan_mac};
+use super::wireguard::Device;
 
 /// Marks our routes; `ip route show proto 81` lists them.
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(81);
@@ -45,6 +47,8 @@ pub(super) struct Link {
     pub(super) is_up: bool,
     /// The local address and the port of a vxlan device.
     pub(super) vxlan: (Option<Ipv4Addr>, Option<u16>),
+    /// Set for a WireGuard device.
+    pub(super) wireguard: Option<Device>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,7 +123,7 @@ impl Netlink {
     }
 
     pub(super) async fn add_vxlan(&self, host: Ipv4Addr, port: u16) -> io::Result<()> {
-        let link = LinkVxlan::new(VXLAN, VNI)
+        let link = LinkVxlan::new(OVERLAY, VNI)
             .local(host)
             .port(port)
             .learning(false)
@@ -130,6 +134,15 @@ impl Netlink {
             .execute()
             .await
             .map_err(failed("create the vxlan device"))
+    }
+
+    pub(super) async fn add_wireguard(&self) -> io::Result<()> {
+        self.handle
+            .link()
+            .add(LinkWireguard::new(OVERLAY).build())
+            .execute()
+            .await
+            .map_err(failed("create the WireGuard device"))
     }
 
     /// Creates a veth pair whose `inner` end is in `namespace`.
@@ -350,6 +363,11 @@ fn parse_link(message: LinkMessage) -> Link {
             LinkAttribute::IfAlias(alias) => link.alias = alias,
             LinkAttribute::Mtu(mtu) => link.mtu = mtu,
             LinkAttribute::LinkInfo(infos) => {
+                link.wireguard = infos.iter().find_map(|info| match info {
+                    LinkInfo::Kind(InfoKind::Wireguard) => Some(Device::Kernel),
+                    LinkInfo::Kind(InfoKind::Tun) => Some(Device::Userspace),
+                    _ => None,
+                });
                 link.vxlan = infos.into_iter().find_map(parse_vxlan).unwrap_or_default();
             }
             _ => {}

@@ -15,9 +15,10 @@ use tracing::{info, warn};
 use super::conntrack::Conntrack;
 use super::dataplane::Dataplane;
 use super::firewall::Firewall;
-use super::links::{self, Links};
+use super::links::{self, Links, Overlay};
 use super::names::{subnets_in, table_name};
 use super::netlink::Netlink;
+use super::wireguard::Tunnel;
 use super::{dataplane, netfilter};
 
 pub(super) struct Subnet {
@@ -26,6 +27,8 @@ pub(super) struct Subnet {
     /// The kernel has the rules that `firewall` describes.
     pub(super) is_filtering: bool,
     mtu: u32,
+    /// Set while the machine exchanges traffic over WireGuard.
+    pub(super) tunnel: Option<Tunnel>,
     /// Reserves the subnet. Abstract sockets are local to a network namespace, and the kernel frees them when the process exits.
     _claim: UnixDatagram,
 }
@@ -44,6 +47,7 @@ impl Subnet {
         table: &Table,
         mtu: u32,
         metadata_port: u16,
+        tunnel: Option<Tunnel>,
     ) -> io::Result<Self> {
         let claim =
             UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(table_name(own.subnet))?);
@@ -55,16 +59,41 @@ impl Subnet {
             firewall,
             is_filtering: false,
             mtu,
+            tunnel: tunnel.filter(|_| own.is_encrypted && !own.host.is_loopback()),
             _claim: claim,
         })
     }
 
     pub(super) fn links<'a>(&self, netlink: &'a Netlink) -> Links<'a> {
+        let overlay = match self.tunnel {
+            Some(_) => Overlay::WireGuard,
+            None if self.own.is_encrypted || self.own.host.is_loopback() => Overlay::None,
+            None => Overlay::Vxlan,
+        };
         Links {
+            overlay,
             netlink,
             own: self.own,
             mtu: self.mtu,
         }
+    }
+
+    /// Makes the overlay's device, routes and peers match the endpoint table.
+    async fn sync_hosts(&mut self, netlink: &Netlink) -> io::Result<()> {
+        let (links, hosts) = (self.links(netlink), &self.firewall.hosts);
+        let device = links.sync_host(hosts).await?.wireguard;
+        let own = hosts.values().find(|it| it.subnet == self.own.subnet);
+        if let (Some(tunnel), Some(device), Some(own)) = (&mut self.tunnel, device, own) {
+            tunnel
+                .sync(
+                    device,
+                    own,
+                    &Vec::from_iter(links.remote(hosts)),
+                    self.own.range,
+                )
+                .await?;
+        }
+        Ok(())
     }
 
     /// Applies changes of the endpoint table to the kernel incrementally.
@@ -78,7 +107,7 @@ impl Subnet {
             .flat_map(|change| [&change.old, &change.new])
             .any(|value| matches!(value, Some(Value::Host(_))))
         {
-            self.links(netlink).sync_host(&self.firewall.hosts).await?;
+            self.sync_hosts(netlink).await?;
         }
         Ok(())
     }
@@ -137,12 +166,13 @@ impl Subnet {
         if is_thorough {
             self.remove_abandoned(netlink).await?;
         }
+        // A fault of the overlay must not keep this machine's own tasks and DNS from being repaired.
+        let overlay = self.sync_hosts(netlink).await;
         let links = self.links(netlink);
-        links.sync_host(&self.firewall.hosts).await?;
         netfilter::set_docker_exceptions(true).await?;
         let missing = links.sync_tasks(&self.firewall.local).await?;
         dataplane.ensure(Some(gateway(self.own.subnet))).await?;
-        Ok(missing)
+        overlay.map(|()| missing)
     }
 
     /// Removes subnets that have neither an agent nor a data plane. They are left over from a deleted data directory.

@@ -9,7 +9,7 @@ use quorate_proto::agent::NetworkOffer;
 
 use super::firewall::Firewall;
 use super::netlink::Netlink;
-use super::{VXLAN_OVERHEAD, netfilter, subnet};
+use super::{netfilter, subnet};
 use crate::config::{Config, TaskNetworkChoice};
 
 /// Limits the reported routes, so that a registration stays small even with a full routing table.
@@ -42,6 +42,7 @@ pub(super) async fn examine(
             subnet: sample,
             range: sample,
             vxlan_port: 1,
+            is_encrypted: false,
         },
         1,
     )
@@ -63,11 +64,11 @@ pub(super) async fn examine(
     })
 }
 
-/// The MTU of tasks on a machine with the address `host`; `None` while no interface has that address.
+/// The MTU of tasks on this machine; `None` while no interface has the machine's address.
 pub(super) async fn task_mtu(
     netlink: &Netlink,
     config: &Config,
-    host: Ipv4Addr,
+    own: OwnNetwork,
 ) -> io::Result<Option<u32>> {
     if let Some(mtu) = config.task_mtu {
         return Ok(Some(mtu.into()));
@@ -76,7 +77,7 @@ pub(super) async fn task_mtu(
         .addresses()
         .await?
         .into_iter()
-        .find(|(_, one)| *one == host);
+        .find(|(_, one)| *one == own.host);
     let link = netlink
         .links()
         .await?
@@ -88,7 +89,7 @@ pub(super) async fn task_mtu(
         } else {
             it.mtu
         }
-        .saturating_sub(VXLAN_OVERHEAD)
+        .saturating_sub(super::overhead(own))
     }))
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{Fuse, FusedFuture as _};
 use quorate_proto::agent as wire;
+use quorate_resources::sites::METERED_ATTRIBUTE;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tonic::Streaming;
@@ -37,7 +38,17 @@ struct InFlight {
     /// The hook run that the node's last heartbeat requested.
     hook: Option<wire::HookRequest>,
     responses: BTreeMap<u64, oneshot::Sender<wire::Response>>,
+    /// The pulls that the node's last heartbeat ordered; `None` before its first heartbeat.
+    pull_orders: Option<Vec<wire::PullOrder>>,
+    /// The reports in the last heartbeat that a deployment or a command waits for.
+    awaited: Awaited,
 }
+
+type Awaited = (
+    Option<wire::ProxyStatus>,
+    Option<wire::NetworkCheck>,
+    Vec<wire::PullReport>,
+);
 
 impl InFlight {
     /// Expands assignments that reuse the previous definition. Also resets the acknowledgement timer, because acknowledgements
@@ -80,6 +91,8 @@ impl Session {
         };
         // Keep the session until its replacement has connected, because on a bad link no other node is any better.
         let mut replacement = Fuse::terminated();
+        let is_metered = self.host.attributes.contains_key(METERED_ATTRIBUTE);
+        let mut poll = super::timing::ticks(super::HEARTBEAT);
         loop {
             let received = tokio::select! {
                 message = inbound.message() => match message {
@@ -104,6 +117,13 @@ impl Session {
                     continue;
                 }
                 opened = &mut replacement => return opened.map_or_else(|status| End::Fatal(self.denied(&status)), End::Moved),
+                // Heartbeats are rare on a metered line, so news brings the next heartbeat forward.
+                _ = poll.tick(), if is_metered => {
+                    if self.awaited(&stream) != stream.awaited {
+                        timing.beat.reset_immediately();
+                    }
+                    continue;
+                }
                 _ = timing.beat.tick() => {
                     if self.refresh_address() {
                         return End::Disconnected("this machine's address has changed".to_owned());
@@ -136,7 +156,22 @@ impl Session {
         }
     }
 
+    fn awaited(&self, stream: &InFlight) -> Awaited {
+        let network = self.network.as_ref();
+        let pulls = stream
+            .pull_orders
+            .as_ref()
+            .map(|orders| (self.pulls)(orders));
+        (
+            network.and_then(|network| network.proxy_status()),
+            network.and_then(|network| network.check()),
+            pulls.unwrap_or_default(),
+        )
+    }
+
     fn heartbeat(&self, timing: &SessionTiming, stream: &mut InFlight) -> wire::Heartbeat {
+        stream.awaited = self.awaited(stream);
+        let (proxy, check, pull_reports) = stream.awaited.clone();
         let network = self.network.as_ref();
         let hook = self.hooks.as_ref().zip(stream.hook.as_ref());
         wire::Heartbeat {
@@ -149,8 +184,12 @@ impl Session {
                 .clone()
                 .or_else(|| self.stored.blocking_error())
                 .unwrap_or_default(),
-            check: network.and_then(|network| network.check()),
-            proxy: network.and_then(|network| network.proxy_status()),
+            check,
+            proxy,
+            pull_reports,
+            peers_without_handshake: network
+                .map(|it| it.peers_without_handshake())
+                .unwrap_or_default(),
             hook_report: hook.map(|(hooks, request)| hooks(request)),
             machine: self.inspection.health(),
             volumes: self.inspection.volumes(),
@@ -161,6 +200,7 @@ impl Session {
 
     fn take_heartbeat(&self, heartbeat: wire::Heartbeat, stream: &mut InFlight) {
         stream.hook = heartbeat.hook;
+        (self.pulls)(stream.pull_orders.insert(heartbeat.pull_orders));
         let before = stream.volume_steps.replace(heartbeat.volume_steps);
         let has_new_steps = before != stream.volume_steps;
         if has_new_steps && before.is_some() {

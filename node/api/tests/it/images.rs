@@ -60,7 +60,7 @@ fn put(api: &mut TestApi, tag: &str, mut manifest: Value) -> Result<Value, Excep
         manifest: Manifest::parse(text.as_bytes(), None)?,
         bytes: text.into(),
     };
-    change(api, |cx, changes| push.record(cx, &blob, changes))?;
+    change(api, |cx, changes| push.record(cx, &blob, None, changes))?;
     Ok(json!({"mediaType": OCI_MANIFEST, "digest": push.digest, "size": blob.size}))
 }
 

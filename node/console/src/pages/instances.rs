@@ -87,8 +87,28 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         "An instance is a machine that runs tasks. To get the command that adds a machine, run:",
         &shell(&cx.cluster, &["quorate", "token", "create"], &[]),
     );
-    let body = html! { @if !rows.is_empty() { (map(cx, &rows)) } (List::new(cx, "All instances", columns).sorted("status").show(empty)) };
+    let body = html! { @if !rows.is_empty() { (map(cx, &rows)) } (sites(cx, &rows)) (List::new(cx, "All instances", columns).sorted("status").show(empty)) };
     Ok(Page::new("instances", "Instances", body).actions(join))
+}
+
+/// The instances by site, with the revisions of their daemons. Empty if no instance has a site.
+fn sites(cx: &Context, instances: &[admin::InstanceSummary]) -> Markup {
+    if instances.iter().all(|it| it.site.is_none()) {
+        return Markup::default();
+    }
+    let columns = Columns::of(instances)
+        .with("Site", Kind::Text, |it| {
+            it.site.as_deref().unwrap_or("No site")
+        })
+        .with("Host", Kind::Text, |it| &it.hostname)
+        .with("Status", Kind::Status, |it| &it.health.status)
+        .with("Disconnected since", Kind::Time, |it| it.disconnected_at)
+        .with("Daemons", Kind::Code, |it| it.daemons.join(", "))
+        .link(|it| cx.link(&["instances", &it.instance_id]));
+    List::new(cx, "Sites", columns)
+        .prefix("sites.")
+        .sorted("site")
+        .show("")
 }
 
 fn map(cx: &Context, instances: &[admin::InstanceSummary]) -> Markup {

@@ -89,7 +89,7 @@ impl Applier<'_> {
             (Some(Topic::Placement), _) => Action::TaskPlacementFailure,
             (Some(Topic::StartImpaired), _) => Action::TaskStartImpaired,
             (Some(Topic::Rebalancing), _) => Action::RebalancingStarted,
-            (Some(Topic::Blocked) | None, _) => return,
+            (Some(Topic::Blocked | Topic::Pulling) | None, _) => return,
         };
         self.emit(What::Service(ServiceAction {
             service: service.clone(),

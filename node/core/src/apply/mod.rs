@@ -19,6 +19,7 @@ mod nodes;
 mod observe;
 mod pauses;
 mod proxies;
+mod pulls;
 mod services;
 mod settings;
 mod steps;
@@ -311,6 +312,7 @@ impl Applier<'_> {
                 problem.as_deref(),
                 warning.as_deref(),
             ),
+            Command::ReportPull(report) => self.report_pull(report),
             Command::ClaimInstance { new, claim } => self.register_instance(new, Some(claim)),
             Command::DefendInstance {
                 instance,
@@ -416,6 +418,7 @@ fn needs_deduplication(command: &Command) -> bool {
         | Command::EvictTasks { .. }
         | Command::MarkTasksLost { .. }
         | Command::SetMachineHealth { .. }
+        | Command::ReportPull(_)
         | Command::DefendInstance { .. }
         | Command::ReportVolumes { .. }
         | Command::DistrustVolumes

@@ -362,7 +362,7 @@ impl Applier<'_> {
         }
     }
 
-    fn add_failure(&self, service: &mut Service, id: DeploymentId) {
+    pub(super) fn add_failure(&self, service: &mut Service, id: DeploymentId) {
         self.edit(service, id, |one| {
             one.failed_in_row += 1;
             one.failed_in_all += 1;
@@ -371,7 +371,7 @@ impl Applier<'_> {
     }
 
     /// Appends a service event, and remembers it by topic so that the scheduler can suppress repeats.
-    fn record_event(&mut self, service: &mut Service, event: &NewEvent) {
+    pub(super) fn record_event(&mut self, service: &mut Service, event: &NewEvent) {
         service.event_count += 1;
         if let Some(topic) = event.topic {
             let is_about = |recent: &RecentEvent| recent.topic == topic && recent.of == event.of;
@@ -540,7 +540,7 @@ impl Applier<'_> {
             })
     }
 
-    fn service_of(&self, task: &Task) -> Option<Service> {
+    pub(super) fn service_of(&self, task: &Task) -> Option<Service> {
         let key = task.service_key()?;
         self.state.service(&key).cloned()
     }

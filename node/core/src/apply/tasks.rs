@@ -261,6 +261,7 @@ impl Applier<'_> {
             hook_of: None,
             lost_at: None,
             confirmation: None,
+            successor_pull: None,
         }
     }
 

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use super::rows::{self, RegisteredTarget};
 use super::{ProxyRole, STABLE_ADDRESS_CAPABILITY, TargetHealth, TaskTarget};
 use crate::ids::InstanceId;
-use crate::network::{Endpoint, Entry, host_address};
+use crate::network::{Endpoint, Entry, host_address, host_port_address};
 use crate::state::{Health, Instance, InstanceStatus, State, Task};
 use crate::table::Row;
 
@@ -24,6 +24,8 @@ pub struct Target {
     /// Each checker's recorded vote: a failure description, or an empty string for healthy. A checker reports only results that
     /// differ from its vote.
     pub votes: BTreeMap<InstanceId, String>,
+    /// The site of the target's instance. `None` for an address that was registered by hand.
+    pub site: Option<String>,
 }
 
 impl Target {
@@ -40,6 +42,7 @@ impl Target {
             (endpoint.address, port.port),
             &target.health.clone().unwrap_or_default(),
         );
+        found.site.clone_from(&endpoint.site);
         found.is_healthy |= target.health.is_none() && endpoint.is_healthy;
         Some(found)
     }
@@ -59,6 +62,7 @@ impl Target {
             port,
             is_healthy: health.status == Health::Healthy,
             votes: votes.collect(),
+            site: None,
         }
     }
 }
@@ -70,6 +74,8 @@ pub struct IngressInstance {
     pub instance: InstanceId,
     /// Where clients reach it.
     pub address: Option<Ipv4Addr>,
+    /// The name of its site.
+    pub site: String,
     /// Whether the instance votes on the health of targets.
     pub is_checker: bool,
     /// Whether the instance is ACTIVE, its agent is connected and its proxy runs.
@@ -105,6 +111,7 @@ pub(crate) fn ingress(instance: &Instance) -> Option<Entry> {
             .attribute("quorate.ingress-address")
             .and_then(|text| text.parse().ok())
             .or_else(|| host_address(instance)),
+        site: instance.site().to_owned(),
         is_checker: proxy.role == ProxyRole::Checker,
         is_available: instance.connected
             && instance.status == InstanceStatus::Active
@@ -155,12 +162,17 @@ pub(crate) fn of_row(state: &State, row: &Row) -> Option<Entry> {
             let one = row
                 .read::<RegisteredTarget>()
                 .filter(|one| one.drains_until.is_none())?;
-            let of_instance = || host_address(state.instance(&one.id.parse().ok()?)?);
-            let address = one.id.parse().ok().or_else(of_instance)?;
-            Some(Entry::Targets(
-                row.key.id.clone(),
-                vec![Target::new(&one.group, (address, one.port), &one.health)],
-            ))
+            let instance = one.id.parse().ok().and_then(|id| state.instance(&id));
+            let address = one
+                .id
+                .parse()
+                .ok()
+                .or_else(|| host_port_address(state, instance?))?;
+            let target = Target {
+                site: instance.map(|it| it.site().to_owned()),
+                ..Target::new(&one.group, (address, one.port), &one.health)
+            };
+            Some(Entry::Targets(row.key.id.clone(), vec![target]))
         }
         _ => None,
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::documents::Tags;
-use crate::ids::{ClusterName, InstanceId, NodeId, SessionId, TaskId};
+use crate::ids::{ClusterName, DeploymentId, InstanceId, NodeId, SessionId, TaskId};
 use crate::network::NetworkOffer;
 use crate::state::{
     ContainerStatus, Health, InstanceVersion, PortBinding, PortRange, Resources, StopCode,
@@ -118,4 +118,21 @@ pub struct ContainerObserved {
     /// The container's last output, if it did not exit with 0.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_output: String,
+}
+
+/// An agent's report on the pull of the images for a task's successor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullReport {
+    /// The reporting agent's instance.
+    pub instance: InstanceId,
+    /// The agent's session.
+    pub session: SessionId,
+    /// The task that waits for the pull.
+    pub task: TaskId,
+    /// The deployment whose images were pulled.
+    pub deployment: DeploymentId,
+    /// The number of earlier attempts, which makes the report idempotent.
+    pub attempt: u32,
+    /// Why the pull failed.
+    pub error: Option<String>,
 }

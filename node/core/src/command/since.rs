@@ -70,6 +70,7 @@ impl Command {
             Command::Observe { tasks, .. } if tasks.iter().any(|task| task.is_steady) => {
                 StateVersion::RESILIENCE
             }
+            Command::ReportPull(_) => StateVersion::SITES,
             Command::DistrustVolumes => StateVersion::RESTORES,
             Command::ChangeVolume(change)
                 if matches!(

@@ -27,6 +27,8 @@ pub struct Endpoint {
     pub ports: Vec<EndpointPort>,
     /// Its ECS service, then its Cloud Map services.
     pub services: Vec<Registration>,
+    /// The site of the task's instance. `None` for a Cloud Map instance.
+    pub site: Option<String>,
 }
 
 /// A port mapping of a task.
@@ -122,7 +124,7 @@ impl Endpoint {
         let (address, ports) = match task.address() {
             Some(address) => (address, container_ports(definition)),
             None => (
-                host_address(state.instance(&task.instance)?)?,
+                host_port_address(state, state.instance(&task.instance)?)?,
                 host_ports(task, definition),
             ),
         };
@@ -155,6 +157,9 @@ impl Endpoint {
                 .chain(registries.iter().map(|one| one.registration(&ports)))
                 .collect(),
             ports,
+            site: state
+                .instance(&task.instance)
+                .map(|it| it.site().to_owned()),
         })
     }
 
@@ -175,6 +180,7 @@ impl Endpoint {
             is_healthy,
             is_starting: false,
             ports: Vec::new(),
+            site: None,
             services: vec![Registration {
                 service: service.to_owned(),
                 port,
@@ -193,6 +199,16 @@ pub(crate) fn host_address(instance: &Instance) -> Option<Ipv4Addr> {
             .filter(|_| address.is_loopback())
             .map_or(address, |network| network.gateway()),
     )
+}
+
+/// The address at which other instances reach an instance's host ports. On the encrypted network that is its gateway, and an
+/// instance outside that network has no such address.
+pub(crate) fn host_port_address(state: &State, instance: &Instance) -> Option<Ipv4Addr> {
+    if state.encrypts_network() {
+        instance.network.as_ref().map(|it| it.gateway())
+    } else {
+        host_address(instance)
+    }
 }
 
 fn container_ports(definition: &TaskDefinition) -> Vec<EndpointPort> {

@@ -3,14 +3,16 @@
 mod endpoint;
 mod interface;
 pub mod rows;
+mod sites;
 mod subnet;
 mod table;
 
-pub(crate) use endpoint::host_address;
 pub use endpoint::{Endpoint, EndpointPort, Registration, Registry};
+pub(crate) use endpoint::{host_address, host_port_address};
 pub use interface::{NetworkNeed, NetworkRequest, TaskNetwork};
+pub use sites::WireGuardPeer;
 pub use subnet::{InstanceNetwork, NetworkOffer, NetworkSettings};
-pub use table::{EndpointTable, Entry, Key, Name, Rule};
+pub use table::{EndpointTable, Entry, Host, Key, Name, Rule};
 
 /// The attribute in which an agent reports its machine's address.
 pub const ADDRESS_ATTRIBUTE: &str = "quorate.address";

@@ -15,7 +15,7 @@ use quorate_resources::ec2::{Peer, PrefixList, SecurityGroupRule, Subnet, Vpc};
 use quorate_resources::{NetworkCheck, Resource as _};
 
 use super::endpoint::{Endpoint, host_address};
-use super::{NetworkOffer, rows};
+use super::{NetworkOffer, WireGuardPeer, rows};
 use crate::balancing::{self, Alias, ConnectClient, IngressInstance, Target, entries};
 use crate::documents::Document;
 use crate::ids::{InstanceId, ServiceKey, TaskId};
@@ -78,7 +78,7 @@ impl fmt::Display for Key {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
     /// An instance and its subnet.
-    Host(NetworkOffer, Ipv4Net),
+    Host(Host),
     /// The address of a task that is not STOPPED.
     Interface {
         /// The task.
@@ -119,6 +119,19 @@ pub enum Entry {
     Aliases(Vec<Alias>),
     /// The log index of the newest drain in progress. A proxy that reports it has applied a table without any of the draining tasks.
     Drain(u64),
+}
+
+/// An instance on the task network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Host {
+    /// Its address, and the settings with which it joined.
+    pub offer: NetworkOffer,
+    /// Its subnet.
+    pub subnet: Ipv4Net,
+    /// The name of its site.
+    pub site: String,
+    /// Set while the task network is encrypted.
+    pub wireguard: Option<WireGuardPeer>,
 }
 
 /// The DNS name of a service.
@@ -178,11 +191,18 @@ impl EndpointTable {
 
     /// Updates this table, which was derived from `before`, so that it matches `after`.
     pub fn follow(&mut self, before: &State, after: &State) {
+        let is_encrypted = after.encrypts_network();
+        let is_switched = before.encrypts_network() != is_encrypted;
         let mut are_addresses_changed = false;
-        for (id, old, new) in changes(&before.instances, &after.instances) {
-            self.set(Key::Host(*id), new.and_then(host));
+        let all = is_switched
+            .then(|| after.instances.iter())
+            .into_iter()
+            .flatten()
+            .map(|(id, one)| (id, Some(&**one), Some(&**one)));
+        for (id, old, new) in changes(&before.instances, &after.instances).chain(all) {
+            self.set(Key::Host(*id), new.and_then(|it| host(it, is_encrypted)));
             self.set(Key::Ingress(*id), new.and_then(entries::ingress));
-            if old.is_some() && old.and_then(host_address) != new.and_then(host_address) {
+            if is_switched || old.is_some() && old.map(location) != new.map(location) {
                 are_addresses_changed = true;
                 after
                     .live_tasks_on(id)
@@ -228,6 +248,35 @@ impl EndpointTable {
     #[must_use]
     pub fn is_ingress(&self, instance: InstanceId) -> bool {
         self.0.contains_key(&Key::Ingress(instance))
+    }
+
+    /// The site of an instance that is on the task network or serves load balancers.
+    #[must_use]
+    pub fn site_of(&self, instance: InstanceId) -> &str {
+        let entry = self
+            .0
+            .get(&Key::Host(instance))
+            .or_else(|| self.0.get(&Key::Ingress(instance)));
+        match entry.map(Arc::as_ref) {
+            Some(Entry::Host(host)) => &host.site,
+            Some(Entry::Ingress(ingress)) => &ingress.site,
+            _ => "",
+        }
+    }
+
+    /// Whether the instance is on the encrypted task network without a WireGuard key.
+    #[must_use]
+    pub fn lacks_key(&self, instance: InstanceId) -> bool {
+        matches!(
+            self.0.get(&Key::Host(instance)).map(Arc::as_ref),
+            Some(Entry::Host(Host {
+                wireguard: Some(WireGuardPeer {
+                    public_key: None,
+                    ..
+                }),
+                ..
+            }))
+        )
     }
 
     /// The entries that differ from `older`. A removed entry has the value `None`.
@@ -306,11 +355,23 @@ fn changes<'a, K: Ord, V: Eq>(
     })
 }
 
-fn host(instance: &Instance) -> Option<Entry> {
-    instance
-        .network
-        .as_ref()
-        .map(|network| Entry::Host(network.offer, network.subnet))
+fn host(instance: &Instance, is_encrypted: bool) -> Option<Entry> {
+    let network = instance.network.as_ref()?;
+    Some(Entry::Host(Host {
+        offer: network.offer,
+        subnet: network.subnet,
+        site: instance.site().to_owned(),
+        wireguard: is_encrypted.then(|| instance.wireguard_peer()),
+    }))
+}
+
+/// Everything about an instance that the entries of its tasks depend on.
+fn location(instance: &Instance) -> (Option<Ipv4Addr>, Option<Ipv4Net>, &str) {
+    (
+        host_address(instance),
+        instance.network.as_ref().map(|it| it.subnet),
+        instance.site(),
+    )
 }
 
 fn interface(task: &Task) -> Option<Entry> {

@@ -6,6 +6,7 @@ use std::fmt;
 use ipnet::Ipv4Net;
 use quorate_bugs::{Bug, is_seeded};
 
+use super::ImagePlatforms;
 use super::expression::{Expression, Facts};
 use super::pool::Pool;
 use super::problem::{Candidate, Need, Problem};
@@ -48,6 +49,8 @@ pub enum Refusal {
     Addresses(Ipv4Net),
     /// The instance lacks this attribute.
     Attribute(String),
+    /// The image has no platform for the instance's CPU architecture.
+    Platform(ImagePlatforms),
     /// The instance does not satisfy a `memberOf` constraint.
     MemberOf(Expression),
     /// The instance already has a task of the group.
@@ -86,6 +89,7 @@ impl Refusal {
                 )
             }
             Self::VolumeBlocked(block) => block.to_string(),
+Self::Platform(image) => image.to_string(),
             Self::Addresses(subnet) => {
                 format!("Every address of its task subnet {subnet} is taken.")
             }
@@ -115,7 +119,7 @@ impl fmt::Display for Refusal {
             Self::Ports(_) | Self::PortTaken(_) => "RESOURCE:PORTS",
             Self::Gpu => "RESOURCE:GPU",
             Self::Addresses(_) => "RESOURCE:ENI",
-            Self::Attribute(_) => "ATTRIBUTE",
+            Self::Attribute(_) | Self::Platform(_) => "ATTRIBUTE",
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::DistinctInstance => "DistinctInstance placement constraint unsatisfied.",
         })
@@ -196,6 +200,13 @@ fn check_resources(candidate: &Candidate<'_>, need: &Need) -> Result<(), Refusal
     let mut names = need.attributes.iter();
     if let Some(missing) = names.find(|name| candidate.instance.attribute(name).is_none()) {
         return Err(Refusal::Attribute(missing.clone()));
+    }
+    if let Some(image) = need
+        .platforms
+        .iter()
+        .find(|it| !it.runs_on(candidate.instance))
+    {
+        return Err(Refusal::Platform(image.clone()));
     }
     if candidate.cpu_units_free < need.cpu_units {
         return Err(Refusal::Cpu);

@@ -12,6 +12,7 @@ mod expression;
 mod feasible;
 mod groups;
 mod order;
+mod platform;
 mod pool;
 mod problem;
 mod rules;
@@ -24,6 +25,7 @@ mod why;
 pub use expression::{EXPRESSION_MAX_CHARS, Expression, ExpressionError, Facts};
 pub use feasible::Refusal;
 pub use order::Order;
+pub use platform::ImagePlatforms;
 pub use pool::{GROUP, PROVIDER, Pool};
 pub use problem::{Need, Placement, Plan, Problem, Refused};
 pub use rules::{

@@ -1,7 +1,8 @@
 //! The input and the result of placement.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::ImagePlatforms;
 use crate::documents::definition::features::S3_CAPABILITY;
 use crate::documents::{Launch, NetworkMode, Overrides, PortSpec};
 use crate::ids::{ClusterName, InstanceId};
@@ -44,6 +45,8 @@ pub struct Need {
     pub ports: Vec<PortSpec>,
     /// Attributes that the instance must have, by name.
     pub attributes: Vec<String>,
+    /// Its images from the cluster's registry, whose architectures are known.
+    pub platforms: Vec<ImagePlatforms>,
     /// Its sticky volumes that are tied already, each with the instance that holds it.
     pub volumes: Vec<(String, InstanceId)>,
     /// Its sticky volumes that must start empty, each with an instance whose agent would use an old copy instead.
@@ -74,6 +77,7 @@ impl Need {
                 .flat_map(|container| container.ports.clone())
                 .collect(),
             attributes: attributes.to_vec(),
+            platforms: Vec::new(),
             volumes: Vec::new(),
             old_copies: Vec::new(),
             unclaimed_copies: Vec::new(),
@@ -107,6 +111,7 @@ impl Need {
                 definition.writes_alone(name, overrides),
             );
         }
+        need.platforms = ImagePlatforms::of(state, definition, &BTreeMap::new());
         need.avoided = state.avoided_by(&definition.id);
         need.fargate_host = Some(state.fargate_host(cluster))
             .filter(|host| host != cluster && definition.features().is_confined);

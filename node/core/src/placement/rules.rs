@@ -14,7 +14,7 @@ pub const STRATEGIES_MAX: usize = 5;
 pub const ZONE: &str = "ecs.availability-zone";
 
 /// ECS's attribute for an instance's CPU architecture.
-const ARCHITECTURE: &str = "ecs.cpu-architecture";
+pub(super) const ARCHITECTURE: &str = "ecs.cpu-architecture";
 
 /// Where tasks may go.
 #[derive(Clone, Debug, PartialEq, Eq)]

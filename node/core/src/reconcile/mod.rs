@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use quorate_bugs::{Bug, is_seeded};
 
 pub use self::instances::MassSilence;
+pub use self::services::pulls::{can_pull_first, due_pulls};
 use crate::command::Command;
 use crate::ids::InstanceId;
 use crate::mint::IdGenerator;

@@ -1,6 +1,6 @@
 //! Decides which instances serve load balancers and run health checks, and which draining tasks may stop.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Liveness, Policy};
 use crate::balancing::{INGRESS_ATTRIBUTE, PROXY_CAPABILITY, ProxyRole, rows};
@@ -83,12 +83,17 @@ fn assignments(state: &State, liveness: &Liveness, policy: &Policy) -> Vec<Comma
         .collect()
 }
 
-/// Chooses three ingress instances as health checkers. For a target that none of the three reaches, it adds the nearest ingress
-/// instance: preferably the target's own instance, then an instance of its cluster.
+/// Chooses three ingress instances of each site as health checkers. For a target that no checker reaches, it adds the nearest
+/// ingress instance: preferably the target's own instance, then an instance of its cluster.
 fn checkers(state: &State, ingress: &[&Instance]) -> BTreeSet<InstanceId> {
     let mut candidates = Vec::from_iter(ingress.iter().copied().filter(|one| can_check(one)));
     candidates.sort_by_key(|one| one.proxy_role() != ProxyRole::Checker);
-    let (first, others) = candidates.split_at(CHECKERS_MAX.min(candidates.len()));
+    let mut by_site = BTreeMap::<&str, usize>::new();
+    let (first, others): (Vec<&Instance>, Vec<_>) = candidates.into_iter().partition(|one| {
+        let count = by_site.entry(one.site()).or_default();
+        *count += 1;
+        *count <= CHECKERS_MAX
+    });
     let mut checkers = BTreeSet::from_iter(first.iter().map(|one| one.id));
     if others.is_empty()
         || !first

@@ -20,6 +20,7 @@ mod instance;
 mod node;
 mod placement_index;
 mod provider;
+mod pull;
 mod resources;
 mod rollout;
 mod service;
@@ -55,6 +56,7 @@ pub use instance::{Instance, InstanceStatus, InstanceVersion, RuntimeOutage};
 pub use node::{Invitation, NodeRecord};
 pub(crate) use placement_index::{Free, Group, GroupZone, PlacementIndex, ZoneMap};
 pub use provider::{CapacityProvider, ProviderStatus};
+pub use pull::SuccessorPull;
 pub use resources::{HostPort, PortBinding, PortRange, Resources};
 pub use rollout::{Pause, PauseStatus, Revision, Rollback, RolloutStatus, ServiceDeployment};
 pub use service::{

@@ -105,6 +105,8 @@ pub enum Topic {
     Blocked,
     /// Tasks are being moved to where they are better spread.
     Rebalancing,
+    /// Tasks keep running until their instances have pulled the new images.
+    Pulling,
 }
 
 /// A recent service event, stored so that repeats can be suppressed.

@@ -280,6 +280,9 @@ pub struct Task {
     /// Set for a service's task that has no health check, if its agent can confirm it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmation: Option<Confirmation>,
+    /// Set once an instance has tried to pull the images of the task that will replace this task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor_pull: Option<Box<super::SuccessorPull>>,
 }
 
 /// The agent's report that a task has run for `healthy-after`.

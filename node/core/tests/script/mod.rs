@@ -8,7 +8,7 @@
 //! at MS apply request N COMMAND  an entry with request id N; by default each command gets a new id
 //! at MS duties office=MS iN=MS   prints the due commands; `office` is the time as leader, `iN` an instance's silence
 //! place COUNT KEY=VALUE ...      cluster, group, cpu, memory, gpus, ports (`tcp/80`; port 0 is any), attributes, volumes, distinct=yes, seed,
-//!                                awsvpc=yes, provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
+//!                                awsvpc=yes, definition, provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
 //! place on iN KEY=VALUE ...      places a task on the given instance
 //! place why KEY=VALUE ...        explains where the next task would go
 //! at MS lead office=MS iN=MS     reconciles and applies commands until none is due
@@ -35,8 +35,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use quorate_core::command::TaskObserved;
+use quorate_core::documents::Overrides;
 use quorate_core::ids::{ClusterName, InstanceId, RequestId};
-use quorate_core::network::NetworkNeed;
+use quorate_core::network::{NetworkNeed, NetworkRequest};
 use quorate_core::placement::{
     Constraint, Need, Pool, Refusal, RuleError, Rules, Strategy, place_on, why,
 };
@@ -289,6 +290,35 @@ impl Runner {
         }
     }
 
+    fn need(&self, cluster: &ClusterName, words: &Words<'_>) -> Need {
+        let mut need = Need {
+            network: (words.text("awsvpc", "no") == "yes").then(NetworkNeed::default),
+            cpu_units: words.number("cpu", 100),
+            memory_mib: words.number("memory", 100),
+            gpus: words.number("gpus", 0),
+            ports: words.list("ports").map(port_spec).collect(),
+            attributes: words.list("attributes").map(str::to_owned).collect(),
+            ..Need::default()
+        };
+        for id in words.list("definition") {
+            let definition = self
+                .state
+                .definition(&id.parse().expect("family:revision"))
+                .expect("it is registered");
+            need = Need::of(
+                &self.state,
+                cluster,
+                definition,
+                &Overrides::default(),
+                &NetworkRequest::default(),
+            );
+        }
+        for name in words.list("volumes") {
+            need.add_volume(&self.state, cluster, name, true);
+        }
+        need
+    }
+
     fn place(&mut self, what: &str, seen: &mut Seen) {
         let (what, expression) = what.split_once(" where ").unwrap_or((what, ""));
         let words = Words::parse(what);
@@ -303,18 +333,7 @@ impl Runner {
             .text("cluster", "default")
             .parse()
             .expect("a cluster's name");
-        let mut need = Need {
-            network: (words.text("awsvpc", "no") == "yes").then(NetworkNeed::default),
-            cpu_units: words.number("cpu", 100),
-            memory_mib: words.number("memory", 100),
-            gpus: words.number("gpus", 0),
-            ports: words.list("ports").map(port_spec).collect(),
-            attributes: words.list("attributes").map(str::to_owned).collect(),
-            ..Need::default()
-        };
-        for name in words.list("volumes") {
-            need.add_volume(&self.state, &cluster, name, true);
-        }
+        let need = self.need(&cluster, &words);
         let mut problem = Problem {
             state: &self.state,
             cluster: &cluster,

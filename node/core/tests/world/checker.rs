@@ -78,6 +78,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         unclaimed_copies: _,
         volume_block: _,
         avoided: _,
+        platforms: _,
         cpu_units,
         memory_mib,
         gpus,

@@ -24,6 +24,7 @@ pub(super) struct Member {
     pub(super) label: String,
     pub(super) address: Ipv4Addr,
     is_healthy: bool,
+    is_at_other_site: bool,
     pub(super) port: Option<u16>,
     pub(super) named_ports: BTreeMap<String, u32>,
 }
@@ -57,6 +58,7 @@ impl Names {
                             label: endpoint.id.to_lowercase(),
                             address: endpoint.address.into(),
                             is_healthy: endpoint.is_healthy,
+                            is_at_other_site: endpoint.is_at_other_site,
                             port: one.port.try_into().ok().filter(|port| *port > 0),
                             named_ports: endpoint.named_ports.clone(),
                         };
@@ -99,11 +101,12 @@ impl Names {
             .map(|(_, member)| member)
     }
 
-    /// A service's healthy members, or all members if none is healthy, as in Route 53.
+    /// A service's healthy members, or all members if none is healthy, as in Route 53. Members at this site are preferred.
     pub(super) fn listed<'a>(&'a self, service: &'a Name) -> impl Iterator<Item = &'a Member> {
-        let has_healthy = self.members(service, "").any(|one| one.is_healthy);
+        let rank = |one: &Member| (one.is_healthy, !one.is_at_other_site);
+        let best = self.members(service, "").map(rank).max();
         self.members(service, "")
-            .filter(move |one| one.is_healthy || !has_healthy)
+            .filter(move |one| Some(rank(one)) == best)
     }
 
     /// Whether any service's name is a subdomain of `name`.

@@ -40,6 +40,7 @@ fn endpoint(number: u32, service: &str, is_healthy: bool) -> Value {
         address: 0x0a00_0000 + number,
         is_healthy,
         is_starting: false,
+        is_at_other_site: false,
         services: vec![wire::Registration {
             service: service.into(),
             port: 80,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorate_resources::elbv2::ProtocolVersion;
 use rand::seq::IteratorRandom as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -18,7 +19,6 @@ use super::pool::Pool;
 use super::records::TargetGroup;
 use super::telemetry::GroupMetrics;
 use crate::security::Party;
-use quorate_resources::elbv2::ProtocolVersion;
 
 /// How long a target is skipped (ejected) after a failed connect, as long as other targets exist.
 const EJECTION: Duration = Duration::from_secs(5);
@@ -172,6 +172,7 @@ pub(super) struct Backend {
     pub(super) expired: CancellationToken,
     /// Notified while it is unhealthy, if its group resets such connections.
     pub(super) failed: Notify,
+    pub(super) is_at_other_site: AtomicBool,
     is_routable: AtomicBool,
     leases: AtomicUsize,
     times: Mutex<Times>,
@@ -198,6 +199,7 @@ impl Backend {
             removed: CancellationToken::new(),
             expired: CancellationToken::new(),
             failed: Notify::new(),
+            is_at_other_site: false.into(),
             is_routable: is_healthy.into(),
             leases: 0.into(),
             times: Mutex::default(),
@@ -265,7 +267,7 @@ impl Backend {
         self.is_routable.load(Ordering::Relaxed)
     }
 
-    fn has_failed(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         matches!(self.checks.lock().verdict, Some(Err(_)))
     }
 
@@ -274,7 +276,7 @@ impl Backend {
         self.leases.load(Ordering::SeqCst)
     }
 
-    fn is_ejected(&self) -> bool {
+    pub(super) fn is_ejected(&self) -> bool {
         let times = self.times.lock();
         times
             .ejected_until
@@ -396,7 +398,8 @@ impl Group {
         }
     }
 
-    /// Picks a target whose token is not in `tried`. Only healthy targets qualify, unless the group fails open.
+    /// Picks a target whose token is not in `tried`. Only healthy targets qualify, unless the group fails open. A target at
+    /// another site is used only if this site has none that works.
     pub(super) fn pick(
         &self,
         settings: &Settings,
@@ -416,18 +419,21 @@ impl Group {
             (fails_open || backends[*at].is_routable()) && !tried.contains(&backends[*at].token)
         });
         let reachable = healthy.clone().filter(|at| !backends[*at].is_ejected());
+        let is_here = |at: &usize| !backends[*at].is_at_other_site.load(Ordering::Relaxed);
+        let stays_here = reachable.clone().any(|at| is_here(&at));
+        let nearest = reachable.clone().filter(|at| !stays_here || is_here(at));
         let preferred = match affinity {
             Affinity::None => None,
             Affinity::Token(token) => reachable.clone().find(|at| backends[*at].token == token),
             Affinity::Client(address) => {
                 let client = hash(&address.to_string());
-                reachable.clone().max_by_key(|at| {
+                nearest.clone().max_by_key(|at| {
                     (backends[*at].token ^ client).wrapping_mul(0x9e37_79b9_7f4a_7c15)
                 })
             }
         };
         let chosen = preferred.or_else(|| {
-            let mut ready = reachable
+            let mut ready = nearest
                 .clone()
                 .filter(|at| backends[*at].takes_turn(settings.slow_start, draw));
             let found = if settings.is_least_outstanding {
@@ -438,7 +444,7 @@ impl Group {
                 ready.next()
             };
             found
-                .or_else(|| reachable.clone().next())
+                .or_else(|| nearest.clone().next())
                 .or_else(|| healthy.clone().next())
                 .inspect(|at| *next = at + 1)
         })?;

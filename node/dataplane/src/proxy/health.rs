@@ -1,4 +1,4 @@
-//! Active health checks. Every ingress instance checks every target and routes by its own *verdict* (healthy or unhealthy), so
+//! Active health checks. Every ingress instance checks the targets of its site, and routes by its own *verdict* (healthy or unhealthy), so
 //! routing does not depend on the control plane. Verdicts that are reported to the control plane count as *votes* on the target's
 //! health.
 
@@ -10,6 +10,7 @@ use std::time::Duration;
 use http::header::{CONTENT_TYPE, HOST, TE, USER_AGENT};
 use http::{Request, Version};
 use http_body_util::BodyExt;
+use quorate_resources::elbv2::Protocol;
 use tokio::time::{Instant, timeout};
 
 use super::Shared;
@@ -18,7 +19,6 @@ use super::dial::{self, Origin};
 use super::group::{Backend, Settings};
 use super::pool::Sender;
 use super::records::TargetGroup;
-use quorate_resources::elbv2::Protocol;
 
 /// A target that was never healthy is checked this often, so that a deployment does not wait a whole interval for each task.
 const FIRST_CHECKS_EVERY: Duration = Duration::from_secs(1);
@@ -30,6 +30,10 @@ pub(super) type Failure = (&'static str, String);
 
 /// The failure description for an unreachable machine. The proxy then abstains from the vote on the target's health.
 pub(super) const UNREACHABLE: &str = "The load balancer does not reach the target's machine";
+
+pub(super) fn abstention() -> Result<(), Failure> {
+    Err(("Target.Timeout", UNREACHABLE.to_owned()))
+}
 
 fn is_unreachable(result: &Result<(), Failure>) -> bool {
     result.as_ref().is_err_and(|(_, text)| text == UNREACHABLE)

@@ -338,8 +338,14 @@ impl Proxy {
                 .filter(|_| !self.shared.retired.is_cancelled()),
         );
         if now >= self.checked_at + CHECKS_EVERY {
+            let checked_sites = self
+                .ingress
+                .values()
+                .filter(|it| it.is_checker)
+                .map(|it| it.site.as_str())
+                .collect();
             (self.verdicts, self.checked_at) = (
-                own.map(|own| self.targets.check(&self.shared, own, now))
+                own.map(|own| self.targets.check(&self.shared, own, &checked_sites, now))
                     .unwrap_or_default(),
                 now,
             );

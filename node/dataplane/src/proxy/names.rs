@@ -98,10 +98,10 @@ impl ProxiedNames {
                     && !one.failed_balancers.contains(&balancer.load_balancer_arn)
                     && !one.contested_ports.iter().any(|port| ports.contains(port))
             };
-            let has_any = ingress.values().any(|one| can_serve(&one));
-            let serving = ingress
-                .values()
-                .filter(|one| one.address != 0 && (!has_any || can_serve(one)));
+            let rank = |one: &&Ingress| (can_serve(one), !one.is_at_other_site);
+            let all = ingress.values().filter(|one| one.address != 0);
+            let best = all.clone().map(|one| rank(&one)).max();
+            let serving = all.filter(|one| Some(rank(one)) == best);
             let mut addresses = match balancer.floating_address {
                 Some(address) => [vec![address], vec![address]],
                 None => serving

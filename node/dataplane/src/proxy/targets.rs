@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_proto::agent::{self as wire, Verdict};
 use tokio::time::Instant;
@@ -18,6 +19,8 @@ struct Member {
     backend: Arc<Backend>,
     /// The health verdict that the cluster has recorded from each checking instance.
     votes: BTreeMap<String, String>,
+    /// The target's site, unless it is this site.
+    other_site: Option<String>,
 }
 
 #[derive(Default)]
@@ -69,6 +72,9 @@ impl Targets {
                 }
             };
             backend.update(|checks| checks.set_replicated(target.is_healthy));
+            backend
+                .is_at_other_site
+                .store(target.other_site.is_some(), Ordering::Relaxed);
             self.members
                 .entry(key.to_owned())
                 .or_default()
@@ -76,6 +82,7 @@ impl Targets {
                     group,
                     backend,
                     votes: target.votes.clone(),
+                    other_site: target.other_site.clone(),
                 });
         }
         for Member { group, backend, .. } in old {
@@ -107,36 +114,53 @@ impl Targets {
     }
 
     /// Starts the health checks that are due. On a checker instance, returns the verdicts that the cluster has not recorded yet.
+    ///
+    /// A site checks its own targets. The first of the `checked_sites` also checks the targets of sites without a checker. Any other
+    /// target is checked only while it fails, and otherwise has the cluster's verdict.
     pub(super) fn check(
         &self,
         shared: &Arc<Shared>,
         own: &wire::Ingress,
+        checked_sites: &BTreeSet<&str>,
         now: Instant,
     ) -> Vec<Verdict> {
         let mut verdicts = Vec::new();
+        let checks_for_others = own.is_checker && checked_sites.first() == Some(&own.site.as_str());
         for Member {
             group,
             backend,
             votes,
+            other_site,
         } in self.members.values().flatten()
         {
+            let is_responsible = other_site
+                .as_deref()
+                .is_none_or(|site| checks_for_others && !checked_sites.contains(site));
+            let is_checked = is_responsible || backend.is_ejected() || backend.has_failed();
+            if !is_checked {
+                backend.update(|checks| checks.verdict = None);
+            }
             let (settings, mut checks) = (group.settings.load_full(), backend.checks.lock());
-            if settings.record.is_some() && checks.begin(now) {
+            if is_checked && settings.record.is_some() && checks.begin(now) {
                 tokio::spawn(health::check(
                     Arc::clone(shared),
                     settings,
                     Arc::clone(backend),
                 ));
             }
-            let Some(verdict) = checks
-                .verdict
-                .as_ref()
-                .filter(|_| own.is_checker && verdicts.len() < VERDICTS_MAX)
+            let verdict = match is_responsible {
+                true => checks.verdict.clone(),
+                // An earlier vote is withdrawn by abstaining.
+                false => votes
+                    .contains_key(&own.instance_id)
+                    .then(health::abstention),
+            };
+            let Some(verdict) = verdict.filter(|_| own.is_checker && verdicts.len() < VERDICTS_MAX)
             else {
                 continue;
             };
             let kind = |text: &str| (text.is_empty(), text == health::UNREACHABLE);
-            let (reason, description) = verdict.clone().err().unwrap_or_default();
+            let (reason, description) = verdict.err().unwrap_or_default();
             if votes.get(&own.instance_id).map(|it| kind(it)) != Some(kind(&description)) {
                 verdicts.push(Verdict {
                     is_unreachable: description == health::UNREACHABLE,

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_agent::Config;
+use quorate_client::HttpProxy;
 use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
@@ -19,6 +20,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("cpu", Shape::Number),
         Key::new("keep-secret-files", Shape::Boolean),
         Key::new("memory", Shape::Number),
+        Key::new("metered", Shape::Boolean),
         Key::new("reserved-memory", Shape::Number),
         Key::new("efs", Shape::Pairs),
         Key::new("image-cleanup-disk-percent", Shape::Number),
@@ -53,6 +55,19 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "TOKEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     join: Option<String>,
+    /// HTTP proxy through which the agent reaches the nodes, as http://HOST:PORT or http://USER:PASSWORD@HOST:PORT. With a password, prefer the
+    /// settings file or a variable, because `ps` shows flags [default: HTTPS_PROXY]
+    #[arg(long, value_name = "URL")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    https_proxy: Option<String>,
+    /// Names, domains, addresses and address ranges of nodes that are reached without the proxy, separated by commas [default: NO_PROXY]
+    #[arg(long, value_name = "HOSTS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_proxy: Option<String>,
+    /// Save traffic on a line that is paid by volume. The agent then sends a heartbeat every 10 seconds, and resource usage every minute
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    metered: bool,
     /// Directory for the agent's identity, its task assignments, and the containers of the process runtime. Do not copy it to another machine: an agent that starts from a copy runs no tasks [default: /var/lib/quorate/agent]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,7 +164,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "WHEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_network: Option<String>,
-    /// MTU of the tasks' network interfaces [default: the MTU of the machine's interface minus 50]
+    /// MTU of the tasks' network interfaces [default: the MTU of the machine's interface minus 50, or minus 80 on the encrypted network]
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_mtu: Option<String>,
@@ -193,8 +208,26 @@ pub(crate) fn settings(mut given: Given) -> Result<(Config, LogSettings, Vec<Str
     let (own, _) = load(&ROLE, given.clone(), |_: &Config| Ok(()))?;
     let ecs = ecs_config::read(&own.ecs_config, &given.variables)?;
     given.defaults = ecs.settings;
+    given
+        .defaults
+        .extend(proxy_settings(&given).map(|(key, value)| (key, value.into())));
     let (config, log) = load(&ROLE, given, |_: &Config| Ok(()))?;
     Ok((config, log, ecs.ignored))
+}
+
+/// The settings that `HTTPS_PROXY` and `NO_PROXY` stand for.
+pub(crate) fn proxy_settings(given: &Given) -> impl Iterator<Item = (String, String)> + use<> {
+    let variable = |name: &str| {
+        given
+            .variables
+            .iter()
+            .find(|it| it.0 == name)
+            .map(|it| it.1.clone())
+    };
+    let pairs = ["https-proxy", "no-proxy"]
+        .into_iter()
+        .zip(HttpProxy::variables(variable));
+    pairs.filter_map(|(key, value)| Some((key.to_owned(), value?)))
 }
 
 pub(crate) async fn serve(given: Given) -> Result<(), Failure> {

@@ -1,28 +1,35 @@
-//! `quorate network`: checks the task network, and lists endpoints.
+//! `quorate network`: configures and checks the task network, and lists endpoints.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use quorate_client::Client;
+use quorate_resources::sites::{NetworkConfiguration, WIREGUARD_PORT, is_public};
 use quorate_responses::{WithJson, admin};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
+use super::volume::jobs::{confirm, note};
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::render::{row, show, show_text, table};
+use crate::render::{Format, row, show, show_text, table};
 use crate::response::Typed;
 
 /// The timeout of a check. It covers a container's start, 15 seconds for unanswered probes, and the heartbeat that carries the result.
 const CHECK_LIMIT: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(250);
+const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
+pub(crate) const ENCRYPT_COMMAND: &str = "quorate network configure --encrypt";
 
 /// The subcommands for the task network.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
     /// Test the task network with probe containers on every instance. Reports blocked traffic, MTU problems and unenforced security groups. Exits with 1 on a problem
     Check,
+    /// Turn the encryption of the task network on or off, and set the addresses at which agents of other sites reach the nodes. Without flags, shows the settings
+    Configure(ConfigureArgs),
     /// List the running tasks with the addresses and ports at which they can be reached
     Endpoints {
         /// List only the tasks of this service
@@ -33,9 +40,108 @@ pub(crate) enum NetworkCommand {
     },
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct ConfigureArgs {
+    /// Encrypt the traffic between machines with WireGuard
+    #[arg(long)]
+    encrypt: bool,
+    /// Send the traffic between machines in clear text, with VXLAN
+    #[arg(long, conflicts_with = "encrypt")]
+    no_encrypt: bool,
+    /// Address at which agents of other sites reach the peer port of a node, such as hq.example.com:443 (repeatable). Replaces the earlier addresses
+    #[arg(long = "public-address", value_name = "HOST:PORT")]
+    public_addresses: Vec<String>,
+    /// Remove all public addresses
+    #[arg(long, conflicts_with = "public_addresses")]
+    no_public_address: bool,
+    /// Do not ask before traffic is interrupted
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// The recommendation for `quorate init` on a machine whose `address` is public.
+pub(crate) async fn encryption_advice(
+    address: &str,
+    network: &NetworkConfiguration,
+) -> Option<String> {
+    let resolved = tokio::time::timeout(RESOLVE_LIMIT, tokio::net::lookup_host(address)).await;
+    let public = resolved
+        .ok()?
+        .ok()?
+        .map(|it| it.ip())
+        .find(|it| matches!(it, IpAddr::V4(it) if is_public(*it)))?;
+    (!network.is_encrypted).then(|| {
+        format!("this machine has the public address {public}, and the traffic between tasks on different machines is not encrypted\n  fix: {ENCRYPT_COMMAND}")
+    })
+}
+
+async fn configure(client: &Client, args: ConfigureArgs, output: Format) -> Result<(), Failure> {
+    let network: admin::Network = client
+        .call_quorate("DescribeNetwork", json!({}))
+        .await?
+        .typed()?;
+    let encrypted = (args.encrypt || args.no_encrypt).then_some(args.encrypt);
+    let addresses = (args.no_public_address || !args.public_addresses.is_empty())
+        .then_some(args.public_addresses);
+    if encrypted.is_some_and(|it| it != network.settings.encrypted) {
+        interruption(&network, args.encrypt)
+            .iter()
+            .for_each(|line| note(line));
+        if !args.yes {
+            confirm("Change the task network?")?;
+        }
+    }
+    let settings = if encrypted.is_none() && addresses.is_none() {
+        json!(network.settings)
+    } else {
+        client
+            .call_quorate(
+                "ConfigureNetwork",
+                json!({"encrypted": encrypted, "publicAddresses": addresses}),
+            )
+            .await?
+    };
+    show(output, &settings, |it: &admin::NetworkSettings| {
+        let network = if it.encrypted {
+            "encrypted with WireGuard"
+        } else {
+            "not encrypted"
+        };
+        let addresses = if it.public_addresses.is_empty() {
+            "none".to_owned()
+        } else {
+            it.public_addresses.join(", ")
+        };
+        format!(
+            "Task network: {network}\nPublic addresses: {}\n",
+            escape::value(&addresses)
+        )
+    })
+}
+
+/// Says what a change of the encryption interrupts.
+fn interruption(network: &admin::Network, encrypts: bool) -> Vec<String> {
+    let mut lines = vec!["Traffic between tasks on different machines stops for a few seconds, and open connections may break. Tasks keep running.".to_owned()];
+    lines.push(if encrypts {
+        format!("The machines must reach each other on UDP port {WIREGUARD_PORT}. Load balancers and DNS will use addresses of the task network for bridge and host tasks.")
+    } else {
+        "That traffic will be in clear text. Sites that cannot reach each other directly will lose their connection.".to_owned()
+    });
+    for one in &network.instances {
+        let name = format!("{} ({})", one.hostname, one.instance_id);
+        if encrypts && (one.subnet.is_none() || !one.has_wireguard) {
+            lines.push(format!("{name} has no WireGuard, has an outdated agent, or is not on the task network. Its tasks will be cut off from other machines, load balancers and DNS."));
+        } else if !one.agent_connected {
+            lines.push(format!("{name} is disconnected. It keeps the old setting, and is cut off from the other machines, until its agent connects again."));
+        }
+    }
+    lines
+}
+
 pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     match command {
+        NetworkCommand::Configure(args) => configure(&client, args, client_args.output).await,
         NetworkCommand::Check => {
             let (network, round) = check(&client).await?;
             let problems = problems(&network, round);
@@ -132,7 +238,12 @@ fn check_report(network: &admin::Network, problems: &[String]) -> String {
             it.address,
             it.subnet,
             it.free_addresses,
-            it.check.as_ref().map(|check| check.peers_probed)
+            it.check.as_ref().map(|check| check.peers_probed),
+            it.site,
+            it.public_endpoint
+                .as_ref()
+                .filter(|_| network.settings.encrypted)
+                .map(|endpoint| format!("{endpoint}{}", if it.is_relay { " (relay)" } else { "" }))
         ]
     });
     let instances = table(
@@ -143,6 +254,8 @@ fn check_report(network: &admin::Network, problems: &[String]) -> String {
             "SUBNET",
             "FREE",
             "PEERS PROBED",
+            "SITE",
+            "PUBLIC ENDPOINT",
         ],
         rows,
     );

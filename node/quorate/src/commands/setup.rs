@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
 use quorate_pki::{JoinToken, MachineRole};
+use quorate_resources::sites::NetworkConfiguration;
 use quorate_responses::admin;
 use quorate_server::{Config, FIRST_ACCESS_KEY, FIRST_TOKENS, ServerError};
 use serde::Serialize;
@@ -29,6 +30,18 @@ use crate::unit::{self, Unit};
 /// The timeout for creating the cluster. A single node elects itself in about a second.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Args, Debug)]
+pub(crate) struct InitArgs {
+    /// Encrypt the traffic between tasks on different machines with WireGuard. Use it if machines have public addresses or are at several sites
+    #[arg(long)]
+    encrypt_network: bool,
+    /// Address at which agents of other sites reach the peer port of a node, such as hq.example.com:443 (repeatable). Join tokens carry it
+    #[arg(long = "public-address", value_name = "HOST:PORT")]
+    public_addresses: Vec<String>,
+    #[command(flatten)]
+    pub(crate) server: ServerArgs,
+}
 
 #[derive(Args, Debug)]
 pub(crate) struct JoinArgs {
@@ -292,10 +305,22 @@ impl Setup<Config> {
     }
 }
 
-pub(crate) async fn init(args: ServerArgs) -> Result<(), Failure> {
-    let mut setup = Setup::of_node(&args)?;
+pub(crate) async fn init(args: InitArgs) -> Result<(), Failure> {
+    let network = NetworkConfiguration {
+        is_encrypted: args.encrypt_network,
+        public_addresses: args.public_addresses,
+    };
+    network
+        .check()
+        .map_err(|why| Failure::new(Exit::Usage, format!("--public-address: {why}")))?;
+    let mut setup = Setup::of_node(&args.server)?;
     confirm_beside_agent()?;
-    quorate_server::prepare_founding(&mut setup.config).map_err(|error| setup.refused(error))?;
+    quorate_server::prepare_founding_with(&mut setup.config, &network)
+        .map_err(|error| setup.refused(error))?;
+    super::network::encryption_advice(&setup.config.address(1).peer, &network)
+        .await
+        .iter()
+        .for_each(|it| warn(it));
     warn_about_firewall(&setup.config).await;
     let advertise = setup.config.advertise.clone();
     let running = setup.install()?;
@@ -483,19 +508,30 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
         &args,
         args.config.clone(),
     )?;
-    let (config, ..) = agent::settings(Given::here(&args, setup.file.clone()))?;
+    let given = Given::here(&args, setup.file.clone());
+    let (config, ..) = agent::settings(given.clone())?;
+    // The systemd unit does not inherit the variables of this shell. A proxy in the settings file has precedence, and stays.
+    let in_use = [
+        config.https_proxy.as_ref(),
+        config.https_proxy.as_ref().and(config.no_proxy.as_ref()),
+    ];
+    for (key, value) in
+        agent::proxy_settings(&given).filter(|(_, value)| in_use.contains(&Some(value)))
+    {
+        setup.given.entry(key).or_insert(value.into());
+    }
     let was_running = setup.is_packaged && Unit::AGENT.is_active();
     if was_running {
         Unit::AGENT.systemctl("stop")?;
     }
-    if let Err(error) = quorate_agent::join(&config, &token).await {
-        if was_running {
-            Unit::AGENT.systemctl("start")?;
-        }
-        return Err(
-            Failure::with_code(error.exit_code(), "this machine has not joined").because(error),
-        );
+    let joined = quorate_agent::join(&config, &token).await;
+    if joined.is_err() && was_running {
+        Unit::AGENT.systemctl("start")?;
     }
+    let warning = joined.map_err(|error| {
+        Failure::with_code(error.exit_code(), "this machine has not joined").because(error)
+    })?;
+    warning.into_iter().for_each(warn);
     let is_from_file = config.nodes != quorate_agent::Config::default().nodes
         && !setup.given.contains_key("nodes");
     if is_from_file && !token.addresses.iter().any(|it| config.nodes.contains(it)) {

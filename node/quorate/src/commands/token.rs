@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::ClientArgs;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::render::{row, show, table, time};
 
 #[derive(Debug, Subcommand)]
@@ -32,6 +32,9 @@ pub(crate) enum TokenCommand {
         /// Allow agents that join with the token to serve load balancers [default: allowed only in the cluster `default`]
         #[arg(long)]
         ingress: bool,
+        /// Site of the agents that join with the token, such as a shop. Machines of one site reach each other directly, and prefer each other's tasks
+        #[arg(long, value_name = "NAME")]
+        site: Option<String>,
     },
     /// List the tokens, without their secrets
     Ls,
@@ -59,13 +62,20 @@ pub(crate) async fn run(command: TokenCommand, client_args: &ClientArgs) -> Resu
             ttl,
             uses,
             ingress,
+            site,
         } => {
-            let input = json!({"role": role, "cluster": cluster, "replaces": replaces, "ttlSeconds": ttl.duration().as_secs(), "uses": uses, "ingress": ingress.then_some(true)});
-            show(
-                output,
-                &client.call_quorate("CreateJoinToken", input).await?,
-                join_line,
-            )
+            let input = json!({"role": role, "cluster": cluster, "replaces": replaces, "ttlSeconds": ttl.duration().as_secs(), "uses": uses, "ingress": ingress.then_some(true), "site": site});
+            let created = client.call_quorate("CreateJoinToken", input).await?;
+            if site.is_some() && created["site"].is_null() {
+                client
+                    .call_quorate("RevokeJoinToken", json!({"tokenId": created["tokenId"]}))
+                    .await?;
+                return Err(
+                    Failure::new(Exit::Failed, "the nodes do not support --site")
+                        .next("upgrade the nodes"),
+                );
+            }
+            show(output, &created, join_line)
         }
         TokenCommand::Ls => {
             let listed = client.call_quorate("ListJoinTokens", json!({})).await?;
@@ -93,13 +103,18 @@ pub(crate) fn join_line(token: &admin::JoinToken) -> String {
         Some(cluster) => format!("an agent of the cluster {cluster}"),
         None => "a node".to_owned(),
     };
+    let site = token
+        .site
+        .as_ref()
+        .map(|it| format!(" at the site {it}"))
+        .unwrap_or_default();
     let times = if token.uses == 1 {
         "once".to_owned()
     } else {
         format!("{} times", token.uses)
     };
     format!(
-        "# Run as root to make a machine {becomes}. Works {times}, until {}.\nquorate join {}\n",
+        "# Run as root to make a machine {becomes}{site}. Works {times}, until {}.\nquorate join {}\n",
         time(token.expires_at),
         token.token
     )
@@ -114,12 +129,13 @@ fn tokens_table(tokens: &[admin::JoinToken]) -> String {
             token.status,
             format!("{}/{}", token.used, token.uses),
             time(token.expires_at),
-            token.created_by
+            token.created_by,
+            token.site
         ]
     };
     table(
         &[
-            "TOKEN", "ROLE", "CLUSTER", "STATUS", "USED", "EXPIRES", "BY",
+            "TOKEN", "ROLE", "CLUSTER", "STATUS", "USED", "EXPIRES", "BY", "SITE",
         ],
         tokens.iter().map(row),
     )

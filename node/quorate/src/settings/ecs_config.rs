@@ -99,6 +99,8 @@ fn translate(name: &str, text: &str, settings: &mut Map<String, Value>) -> Resul
     let (key, value) = match name {
         "ECS_CLUSTER" => ("cluster", text.into()),
         "DOCKER_HOST" => ("docker-host", text.into()),
+        "HTTPS_PROXY" => ("https-proxy", text.into()),
+        "NO_PROXY" => ("no-proxy", text.into()),
         "ECS_RESERVED_MEMORY" => ("reserved-memory", text.into()),
         "ECS_DYNAMIC_HOST_PORT_RANGE" => ("dynamic-ports", text.into()),
         "ECS_IMAGE_PULL_BEHAVIOR" => ("image-pull-behavior", text.into()),

@@ -134,7 +134,8 @@ impl Provider for Layer {
 }
 
 /// Settings whose values must never appear in an error message.
-const SECRET_KEYS: [&str; 6] = [
+const SECRET_KEYS: [&str; 7] = [
+    "https-proxy",
     "blob-s3-key",
     "join",
     "access-key",

@@ -63,6 +63,8 @@ responses! {
         pub cluster: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub replaces: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub site: Option<String>,
         pub ingress: bool,
         pub status: String,
         pub uses: u32,

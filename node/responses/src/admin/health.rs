@@ -60,6 +60,11 @@ responses! {
         pub zone: Option<String>,
         pub status: String,
         pub agent_connected: bool,
+        pub site: Option<String>,
+        /// In seconds since the epoch. `None` while the agent is connected.
+        pub disconnected_at: Option<f64>,
+        /// The task definitions of the daemon tasks that it ran when it last reported, as `FAMILY:REVISION`.
+        pub daemons: Vec<String>,
         pub runtime_error: Option<String>,
         pub task_count: u64,
         pub health: Health,

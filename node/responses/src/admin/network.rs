@@ -8,8 +8,15 @@ responses! {
 
     /// The response of DescribeNetwork.
     pub struct Network {
+        pub settings: NetworkSettings,
         pub instances: Vec<NetworkInstance>,
         pub unenforced_security_groups: Vec<UnenforcedGroup>,
+    }
+
+    /// The response of ConfigureNetwork.
+    pub struct NetworkSettings {
+        pub encrypted: bool,
+        pub public_addresses: Vec<String>,
     }
 
     pub struct NetworkInstance {
@@ -20,6 +27,10 @@ responses! {
         pub agent_connected: bool,
         pub subnet: Option<String>,
         pub free_addresses: Option<u64>,
+        pub site: Option<String>,
+        pub has_wireguard: bool,
+        pub public_endpoint: Option<String>,
+        pub is_relay: bool,
         pub problem: Option<String>,
         pub check: Option<NetworkReport>,
     }

@@ -114,6 +114,30 @@ fn pieces(
     pieces
 }
 
+/// The parts of a task's assignment that the pull of its images needs. Every heartbeat repeats them, so they are kept small.
+pub(super) fn for_pull(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignment {
+    let whole = assignment(state, arn_scope, task, &mut BTreeMap::new());
+    let container = |whole: wire::Container| {
+        let mut options: Map<String, Value> =
+            serde_json::from_str(&whole.options_json).unwrap_or_default();
+        options.retain(|name, _| name == "repositoryCredentials");
+        wire::Container {
+            name: whole.name,
+            image: whole.image,
+            options_json: Value::Object(options).to_string(),
+            pins_digest: whole.pins_digest,
+            pinned_digest: whole.pinned_digest,
+            is_in_registry: whole.is_in_registry,
+            ..wire::Container::default()
+        }
+    };
+    wire::Assignment {
+        task_id: whole.task_id,
+        containers: whole.containers.into_iter().map(container).collect(),
+        ..wire::Assignment::default()
+    }
+}
+
 /// Builds one task's assignment. `hosts` caches the result of [`alias_hosts`] by namespace.
 fn assignment(
     state: &State,

@@ -66,10 +66,12 @@ pub(super) fn certificate(row: &Row, keychain: Option<&Keychain>) -> Value {
     })
 }
 
-pub(super) fn ingress(one: IngressInstance) -> Value {
+pub(super) fn ingress(one: IngressInstance, site: &str) -> Value {
     Value::Ingress(wire::Ingress {
         instance_id: one.instance.to_string(),
         address: one.address.map_or(0, u32::from),
+        is_at_other_site: one.site != site,
+        site: one.site,
         is_checker: one.is_checker,
         is_available: one.is_available,
         failed_balancers: one.failed_balancers,
@@ -78,12 +80,13 @@ pub(super) fn ingress(one: IngressInstance) -> Value {
     })
 }
 
-pub(super) fn targets(owner: String, targets: Vec<Target>) -> Value {
+pub(super) fn targets(owner: String, targets: Vec<Target>, site: &str) -> Value {
     let targets = targets.into_iter().map(|one| wire::Target {
         group: one.group,
         address: one.address.into(),
         port: one.port.into(),
         is_healthy: one.is_healthy,
+        other_site: one.site.filter(|it| it != site),
         votes: one
             .votes
             .into_iter()

@@ -121,6 +121,7 @@ fn last_message(ending: &EndReason) -> Option<Refused> {
         EndReason::Gone => Code::Inactive,
         EndReason::Lapsed
         | EndReason::VersionReached
+        | EndReason::Encrypted
         | EndReason::Uncommitted(_)
         | EndReason::Backlog => Code::Retry,
         EndReason::Invalid(_) => Code::Invalid,
@@ -145,7 +146,8 @@ fn is_gone(ending: &EndReason) -> bool {
         | EndReason::Superseded
         | EndReason::Gone
         | EndReason::Lapsed
-        | EndReason::VersionReached => false,
+        | EndReason::VersionReached
+        | EndReason::Encrypted => false,
     }
 }
 

@@ -8,7 +8,7 @@ use prost::Message as _;
 use quorate_api::keychain::Keychain;
 use quorate_core::State;
 use quorate_core::ids::InstanceId;
-use quorate_core::network::{Endpoint, EndpointTable, Entry, Key};
+use quorate_core::network::{Endpoint, EndpointTable, Entry, Host, Key};
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
 use quorate_raft::Consensus;
@@ -93,19 +93,42 @@ impl Subscription {
             .await
             .expect("the dispatcher outlives its sessions");
         let table = self.table.borrow_and_update().clone();
-        // Only ingress instances get certificates' private keys, so a change of role resends the whole table.
-        let is_ingress = table.is_ingress(self.instance);
+        let viewer = Viewer::of(&table, self.instance);
+        // The entries depend on the viewer, so a change of the viewer resends the whole table.
         let sent = self
             .sent
             .as_ref()
-            .filter(|sent| sent.is_ingress(self.instance) == is_ingress);
-        let messages = updates(
-            sent,
-            &table,
-            self.keychain.as_deref().filter(|_| is_ingress),
-        );
+            .filter(|sent| Viewer::of(sent, self.instance) == viewer);
+        let keychain = self.keychain.as_deref().filter(|_| viewer.is_ingress);
+        let messages = updates(sent, &table, &viewer, keychain);
         self.sent = Some(table);
         messages
+    }
+}
+
+/// The properties of an instance that decide what its copy of the table contains.
+#[derive(PartialEq)]
+struct Viewer<'a> {
+    instance: InstanceId,
+    site: &'a str,
+    /// Only ingress instances get certificates' private keys.
+    is_ingress: bool,
+    /// An agent without a WireGuard key gets no other hosts, because it would send them clear text.
+    lacks_key: bool,
+}
+
+impl<'a> Viewer<'a> {
+    fn of(table: &'a EndpointTable, instance: InstanceId) -> Self {
+        Self {
+            instance,
+            site: table.site_of(instance),
+            is_ingress: table.is_ingress(instance),
+            lacks_key: table.lacks_key(instance),
+        }
+    }
+
+    fn sees(&self, key: &Key) -> bool {
+        !(self.lacks_key && matches!(key, Key::Host(other) if *other != self.instance))
     }
 }
 
@@ -114,6 +137,7 @@ impl Subscription {
 fn updates(
     sent: Option<&EndpointTable>,
     table: &EndpointTable,
+    viewer: &Viewer<'_>,
     keychain: Option<&Keychain>,
 ) -> Vec<wire::TableUpdate> {
     let (empty, mut full) = (EndpointTable::default(), Vec::new());
@@ -124,7 +148,8 @@ fn updates(
     let mut bytes = 0;
     for entry in table
         .changes_since(sent.unwrap_or(&empty))
-        .map(|change| encode(change, keychain))
+        .filter(|(key, _)| viewer.sees(key))
+        .map(|change| encode(change, viewer.site, keychain))
     {
         if bytes > PIECE_BYTES {
             full.push(wire::TableUpdate {
@@ -140,14 +165,13 @@ fn updates(
     full
 }
 
-fn encode((key, entry): (&Key, Option<&Entry>), keychain: Option<&Keychain>) -> wire::TableEntry {
+fn encode(
+    (key, entry): (&Key, Option<&Entry>),
+    site: &str,
+    keychain: Option<&Keychain>,
+) -> wire::TableEntry {
     let value = entry.cloned().map(|entry| match entry {
-        Entry::Host(offer, subnet) => Value::Host(wire::Host {
-            address: offer.host.into(),
-            subnet: Some(subnet.into()),
-            range: Some(offer.settings.range.into()),
-            vxlan_port: offer.settings.vxlan_port.into(),
-        }),
+        Entry::Host(one) => Value::Host(host(one, site)),
         Entry::Interface {
             task,
             address,
@@ -159,7 +183,7 @@ fn encode((key, entry): (&Key, Option<&Entry>), keychain: Option<&Keychain>) -> 
             subnet_id: subnet,
             groups,
         }),
-        Entry::Endpoint(one) => Value::Endpoint(endpoint(one)),
+        Entry::Endpoint(one) => Value::Endpoint(endpoint(one, site)),
         Entry::Name(name) => Value::Name(wire::Name {
             service: name.service,
             name: name.name,
@@ -186,8 +210,8 @@ fn encode((key, entry): (&Key, Option<&Entry>), keychain: Option<&Keychain>) -> 
         Entry::Certificate { row, is_used } => {
             balancing::certificate(&row, keychain.filter(|_| is_used))
         }
-        Entry::Ingress(one) => balancing::ingress(one),
-        Entry::Targets(owner, targets) => balancing::targets(owner, targets),
+        Entry::Ingress(one) => balancing::ingress(one, site),
+        Entry::Targets(owner, targets) => balancing::targets(owner, targets, site),
         Entry::Client(one) => Value::Client(wire::ConnectClient {
             namespace: one.namespace,
             address: one.address.map_or(0, u32::from),
@@ -202,7 +226,22 @@ fn encode((key, entry): (&Key, Option<&Entry>), keychain: Option<&Keychain>) -> 
     }
 }
 
-fn endpoint(endpoint: Endpoint) -> wire::Endpoint {
+fn host(host: Host, site: &str) -> wire::Host {
+    wire::Host {
+        address: host.offer.host.into(),
+        subnet: Some(host.subnet.into()),
+        range: Some(host.offer.settings.range.into()),
+        vxlan_port: host.offer.settings.vxlan_port.into(),
+        is_at_other_site: host.site != site,
+        wireguard: host.wireguard.map(|peer| wire::Wireguard {
+            public_key: peer.public_key.unwrap_or_default(),
+            public_endpoint: peer.public_endpoint.unwrap_or_default(),
+            is_relay: peer.is_relay,
+        }),
+    }
+}
+
+fn endpoint(endpoint: Endpoint, site: &str) -> wire::Endpoint {
     let named = endpoint.ports.iter().filter_map(|one| {
         Some((
             format!(
@@ -222,6 +261,7 @@ fn endpoint(endpoint: Endpoint) -> wire::Endpoint {
         address: endpoint.address.into(),
         is_healthy: endpoint.is_healthy,
         is_starting: endpoint.is_starting,
+        is_at_other_site: endpoint.site.is_some_and(|it| it != site),
         services: services.collect(),
         named_ports: named.collect(),
     }

@@ -11,6 +11,7 @@ use quorate_core::{State, superseded};
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::{Refused, Superseded};
 use quorate_raft::have_same_founders;
+use quorate_resources::sites::{RELAY_ATTRIBUTE, SITE_ATTRIBUTE};
 use subtle::ConstantTimeEq as _;
 
 use super::Dispatcher;
@@ -69,6 +70,13 @@ pub(super) fn bind(new: &mut NewInstance, key: Option<&str>, state: &State) -> R
         new.attributes
             .insert(INGRESS_REFUSED.to_owned(), String::new());
     }
+    // A relay reads the traffic of other sites, as a load balancer does.
+    if machine.is_ingress_denied {
+        new.attributes
+            .insert(RELAY_ATTRIBUTE.to_owned(), "false".to_owned());
+    }
+    new.attributes
+        .extend(machine.site.map(|site| (SITE_ATTRIBUTE.to_owned(), site)));
     (new.id, new.returning) = (
         machine.instance,
         state.instance(&machine.instance).is_some(),

@@ -60,10 +60,7 @@ pub(super) fn refused(code: Code, message: impl Into<String>) -> Refused {
 /// Where agents reach the nodes.
 pub(super) fn nodes(state: &State) -> Nodes {
     Nodes {
-        addresses: state
-            .present_nodes()
-            .map(|node| node.peer_address.clone())
-            .collect(),
+        addresses: state.addresses_for_agents(),
     }
 }
 

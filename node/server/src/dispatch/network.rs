@@ -4,15 +4,18 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_core::command::NewInstance;
-use quorate_core::ids::TaskId;
+use quorate_core::ids::{InstanceId, TaskId};
 use quorate_core::network::{NetworkOffer, NetworkSettings, PROBLEM_ATTRIBUTE, SUBNET_ATTRIBUTE};
-use quorate_core::state::{DesiredStatus, Task, TaskStatus};
+use quorate_core::state::{DesiredStatus, InstanceStatus, Task, TaskStatus};
 use quorate_core::{Millis, State, StateVersion};
 use quorate_proto::agent as wire;
+use quorate_resources::sites::KEY_ATTRIBUTE;
 use tokio::time::{Instant, sleep_until};
 
 /// Time for every instance to drop a task from DNS.
 const WITHDRAWAL: Duration = Duration::from_secs(1);
+const NO_WIREGUARD: &str = "the task network is encrypted, and this machine has no WireGuard or its agent is outdated; upgrade the agent, and use Linux 5.6 or newer or install wireguard-go";
+const KEY_TAKEN: &str = "another instance has this machine's WireGuard key; delete the file wireguard.key in the agent's data directory, and restart the agent";
 
 /// Adds an agent's offer to join the task network to its registration. If the offer is declined, adds the reason as an attribute instead.
 pub(super) fn admit(
@@ -22,6 +25,10 @@ pub(super) fn admit(
     state: &State,
 ) {
     new.attributes.remove(SUBNET_ATTRIBUTE);
+    let is_key_taken = is_key_taken(new, state);
+    if is_key_taken {
+        new.attributes.remove(KEY_ATTRIBUTE);
+    }
     let Some(offer) = offer else { return };
     let foreign = offer
         .claimed
@@ -42,6 +49,10 @@ pub(super) fn admit(
         None if state.version() < StateVersion::NETWORK => {
             "not every node is upgraded yet".to_owned()
         }
+        None if is_key_taken && state.encrypts_network() => KEY_TAKEN.to_owned(),
+        None if state.encrypts_network() && !new.attributes.contains_key(KEY_ATTRIBUTE) => {
+            NO_WIREGUARD.to_owned()
+        }
         None => {
             new.network = Some(NetworkOffer {
                 host: offer.host.into(),
@@ -51,6 +62,54 @@ pub(super) fn admit(
         }
     };
     new.attributes.insert(PROBLEM_ATTRIBUTE.to_owned(), problem);
+}
+
+/// Whether another instance has the registration's WireGuard key. Peers would send that instance's traffic to the wrong machine.
+fn is_key_taken(new: &NewInstance, state: &State) -> bool {
+    let key = new.attributes.get(KEY_ATTRIBUTE).map(String::as_str);
+    let own = if new.returning {
+        Some(new.id)
+    } else {
+        state.instance_with_token(&new.token)
+    };
+    let known = own.and_then(|id| state.instance(&id)?.wireguard_key());
+    key.is_some()
+        && key != known
+        && state
+            .instances()
+            .any(|one| one.status != InstanceStatus::Inactive && one.wireguard_key() == key)
+}
+
+/// Whether the instance got its subnet before the network was encrypted, and has to register again to be declined.
+pub(super) fn must_leave(state: &State, instance: InstanceId) -> bool {
+    state.instance(&instance).is_some_and(|one| {
+        one.enabled_network().is_some() && one.wireguard_key().is_none() && state.encrypts_network()
+    })
+}
+
+/// The warning for an instance that has no handshake with `peers`. A peer that is or just was disconnected is no surprise.
+pub(super) fn handshake_warning(state: &State, peers: &[String], now: Millis) -> Option<String> {
+    const NAMED_MAX: usize = 2;
+    const CONNECTED_MIN_MS: u64 = 30_000;
+    let peers = peers
+        .iter()
+        .filter_map(|id| state.instance(&id.parse().ok()?));
+    let peers =
+        Vec::from_iter(peers.filter(|it| {
+            it.connected && now.since_ms(it.connection_changed_at) > CONNECTED_MIN_MS
+        }));
+    let names = Vec::from_iter(
+        peers
+            .iter()
+            .take(NAMED_MAX)
+            .map(|it| format!("{:.40} ({})", it.hostname, it.id)),
+    );
+    let more = if peers.len() > NAMED_MAX {
+        " and others"
+    } else {
+        ""
+    };
+    (!peers.is_empty()).then(|| format!("It has no WireGuard handshake with {}{more}. To find the cause, run: quorate network check", names.join(", ")))
 }
 
 /// Whether the task is to stop and may still be in some instance's DNS.

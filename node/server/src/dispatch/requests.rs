@@ -32,7 +32,8 @@ enum Failure {
     Permanent(String),
 }
 
-/// Answers one request of an agent. An agent can ask only about the live tasks of its own instance.
+/// Answers one request of an agent. An agent can ask only about the live tasks of its own instance, and about the
+/// successors whose images it has to pull.
 pub(super) async fn respond(
     dispatcher: Arc<Dispatcher>,
     agent: Enrolled,
@@ -60,6 +61,22 @@ async fn values(
     let state = dispatcher.consensus.state();
     let task = request.task_id.parse().ok().and_then(|id| state.task(&id));
     let task = task.filter(|task| task.instance == agent.instance && task.holds_resources());
+    let successor;
+    let task = if request.is_for_successor {
+        let is_for_pull = matches!(
+            request.kind,
+            Some(Kind::Image(_) | Kind::PinImage(_) | Kind::Secrets(_))
+        );
+        successor = super::pulls::successor(
+            &state,
+            agent.instance,
+            &request.task_id,
+            dispatcher.consensus.clock().wall(),
+        );
+        successor.as_ref().filter(|_| is_for_pull)
+    } else {
+        task
+    };
     // This node may not have applied the task's assignment yet.
     let task = task.ok_or_else(|| {
         Failure::Transient("the task does not run on this container instance".into())

@@ -141,7 +141,14 @@ impl MachineService {
             Machine::find(&state, &fingerprint).map(|machine| (machine.is_revoked(&state), machine))
         };
         let mut token_refusal = String::new();
-        if find().is_none_or(|(is_revoked, _)| is_revoked) && !request.token.is_empty() {
+        let changes_site = |machine: &Machine| {
+            request.token.parse().is_ok_and(|token| {
+                machine.changes_site_with(&self.0.consensus.state(), &token, clock::wall())
+            })
+        };
+        if find().is_none_or(|(is_revoked, machine)| is_revoked || changes_site(&machine))
+            && !request.token.is_empty()
+        {
             let more = json!({"instanceId": request.instance_id, "registrationToken": request.registration_token});
             let used = self
                 .use_token(&fingerprint, &request.token, "agent", more)
@@ -183,6 +190,7 @@ impl MachineService {
             chain: chain.iter().map(|one| one.to_vec()).collect(),
             authorities: authorities.trusted_fingerprints(),
             cluster: machine.cluster.to_string(),
+            encrypts_network: self.0.consensus.state().encrypts_network(),
             is_large_fleet: heartbeats::interval(&self.0.consensus.state()) > heartbeats::SHORTEST,
         })
     }

@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use quorate_api::security::{Machine, has_key};
 use quorate_core::ids::InstanceId;
 use quorate_core::state::InstanceStatus;
 use quorate_pki::PublicKey;
 use quorate_proto::monitoring::agent_monitoring_server::AgentMonitoring;
-use quorate_proto::monitoring::session_frame::Body;
+
 use quorate_proto::monitoring::{
     Empty, ListenRequest, SessionFrame, SessionRequest, Shipment, UsageReport,
 };
@@ -16,6 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Monitor;
+use super::sessions::first_frame;
 use crate::security::Connection;
 
 pub(super) struct AgentService(pub(super) Arc<Monitor>);
@@ -45,7 +48,7 @@ impl AgentService {
 #[tonic::async_trait]
 impl AgentMonitoring for AgentService {
     type ListenStream = ReceiverStream<Result<SessionRequest, Status>>;
-    type AttachStream = ReceiverStream<Result<SessionFrame, Status>>;
+    type AttachStream = BoxStream<'static, Result<SessionFrame, Status>>;
 
     async fn ship(&self, request: Request<Shipment>) -> Result<Response<Empty>, Status> {
         let (instance, monitor) = (
@@ -90,16 +93,26 @@ impl AgentMonitoring for AgentService {
         request: Request<Streaming<SessionFrame>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
         let (key, mut frames) = (Connection::key(&request), request.into_inner());
-        let Some(Body::Accept(accept)) = frames.message().await?.and_then(|frame| frame.body)
-        else {
-            return Err(Status::invalid_argument(
-                "the first frame must name the session",
-            ));
+        let accept = first_frame(&mut frames).await?;
+        let instance = self.instance(key, &accept.token)?;
+        let to_agent = match self
+            .0
+            .others()
+            .into_iter()
+            .find(|it| it.peer_address == accept.node)
+        {
+            Some(member) => self
+                .0
+                .relay(&member, instance, accept, frames)
+                .await?
+                .boxed(),
+            None => ReceiverStream::new(self.0.sessions.attach(
+                instance,
+                &accept.session_id,
+                frames,
+            )?)
+            .boxed(),
         };
-        Ok(Response::new(ReceiverStream::new(self.0.sessions.attach(
-            self.instance(key, &accept.token)?,
-            &accept.session_id,
-            frames,
-        )?)))
+        Ok(Response::new(to_agent))
     }
 }

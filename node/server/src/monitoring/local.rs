@@ -8,10 +8,11 @@ use quorate_api::logs::Retention;
 use quorate_logstore::Store;
 use quorate_proto::monitoring::node_monitoring_server::NodeMonitoring;
 use quorate_proto::monitoring::node_request::Kind;
-use quorate_proto::monitoring::{AuditQuery, NodeReply, NodeRequest};
+use quorate_proto::monitoring::{AuditQuery, NodeReply, NodeRequest, SessionFrame};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Request, Response, Status};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{Monitor, unavailable};
 
@@ -26,6 +27,25 @@ pub(super) struct NodeService(pub(super) Arc<Monitor>);
 
 #[tonic::async_trait]
 impl NodeMonitoring for NodeService {
+    type RelayStream = ReceiverStream<Result<SessionFrame, Status>>;
+
+    async fn relay(
+        &self,
+        request: Request<Streaming<SessionFrame>>,
+    ) -> Result<Response<Self::RelayStream>, Status> {
+        let mut frames = request.into_inner();
+        let accept = super::sessions::first_frame(&mut frames).await?;
+        let instance = accept
+            .instance_id
+            .parse()
+            .map_err(|_| Status::invalid_argument("the first frame must name the instance"))?;
+        let to_agent = self
+            .0
+            .sessions
+            .attach(instance, &accept.session_id, frames)?;
+        Ok(Response::new(ReceiverStream::new(to_agent)))
+    }
+
     async fn ask(&self, request: Request<NodeRequest>) -> Result<Response<NodeReply>, Status> {
         let monitor = Arc::clone(&self.0);
         self.0

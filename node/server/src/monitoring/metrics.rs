@@ -9,12 +9,14 @@ use std::time::Duration;
 use ::metrics::{counter, gauge};
 use futures::future::join_all;
 use quorate_api::cloudwatch::{Points, UsageLabels};
+use quorate_core::State;
 use quorate_core::ids::InstanceId;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{
     InstanceUsage, Series, SeriesList, SeriesQuery, TaskUsage, UsageReport,
 };
 use quorate_raft::Member;
+use quorate_resources::sites::{METERED_ATTRIBUTE, METERED_USAGE_EVERY_S};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::Status;
 
@@ -227,9 +229,10 @@ impl Monitor {
                 );
             }
             self.series.write().expire(now_ms / 1000);
+            let state = self.consensus.state();
             self.usage
                 .lock()
-                .retain(|_, report| (now_ms - report.time_ms).abs() < USAGE_KEPT_MS);
+                .retain(|id, report| (now_ms - report.time_ms).abs() < usage_kept_ms(&state, id));
             self.sessions.forget_closed();
         }
     }
@@ -276,4 +279,12 @@ impl Monitor {
         }
         text
     }
+}
+
+/// How long the last report of an instance is shown.
+fn usage_kept_ms(state: &State, id: &InstanceId) -> i64 {
+    let is_metered = state
+        .instance(id)
+        .is_some_and(|one| one.attributes.contains_key(METERED_ATTRIBUTE));
+    USAGE_KEPT_MS + i64::from(is_metered) * 1000 * METERED_USAGE_EVERY_S as i64
 }

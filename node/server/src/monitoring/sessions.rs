@@ -1,7 +1,7 @@
 //! Connects a client's session with the agent of its task.
 //!
 //! The client's node broadcasts a session request to all nodes. The node that the agent is connected to forwards it. The agent
-//! then connects to the client's node.
+//! then connects to the client's node. An agent that cannot reach that node connects to another node, which relays the session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,12 +9,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_api::ecs::execute::Grant;
+use quorate_core::StateVersion;
 use quorate_core::ids::InstanceId;
+use quorate_proto::monitoring::node_monitoring_client::NodeMonitoringClient;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::session_frame::Body;
-use quorate_proto::monitoring::{SessionFrame, SessionRequest, TerminalSize, UserCommand};
+use quorate_proto::monitoring::{Accept, SessionFrame, SessionRequest, TerminalSize, UserCommand};
+use quorate_raft::Member;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
+use tokio_stream::StreamExt as _;
 use tonic::{Status, Streaming};
 
 use super::Monitor;
@@ -171,7 +175,42 @@ impl Registry {
     }
 }
 
+/// Reads the frame with which a stream names its session.
+pub(super) async fn first_frame(frames: &mut Streaming<SessionFrame>) -> Result<Accept, Status> {
+    match frames.message().await?.and_then(|frame| frame.body) {
+        Some(Body::Accept(accept)) => Ok(accept),
+        _ => Err(Status::invalid_argument(
+            "the first frame must name the session",
+        )),
+    }
+}
+
 impl Monitor {
+    /// Passes an agent's session on to `member`, at which the client waits. Returns the frames for the agent.
+    pub(super) async fn relay(
+        &self,
+        member: &Member,
+        instance: InstanceId,
+        accept: Accept,
+        frames: Streaming<SessionFrame>,
+    ) -> Result<Streaming<SessionFrame>, Status> {
+        let accept = Accept {
+            instance_id: instance.to_string(),
+            token: String::new(),
+            ..accept
+        };
+        let first = SessionFrame {
+            body: Some(Body::Accept(accept)),
+        };
+        // A connection of its own keeps a session that does not read from stalling the logs.
+        let wire = self.settings.connect.to(&member.peer_address);
+        let from_agent = tokio_stream::once(first).chain(frames.map_while(Result::ok));
+        Ok(NodeMonitoringClient::new(wire)
+            .relay(from_agent)
+            .await?
+            .into_inner())
+    }
+
     /// The grant of a token, if it is valid.
     pub(crate) fn grant(&self, token: &str) -> Option<Grant> {
         Grant::open(
@@ -210,6 +249,7 @@ impl Monitor {
             terminal,
             port: grant.port.into(),
             is_cancelled: false,
+            may_relay: self.consensus.state().version() >= StateVersion::SITES,
         };
         let (attached, session) = oneshot::channel();
         self.sessions.awaited.lock().insert(

@@ -20,7 +20,7 @@ use futures::TryStreamExt as _;
 use quorate_api::ecr::images::{self, BatchGet};
 use quorate_api::ecr::names::{ALIASES_MAX, is_known_host};
 use quorate_api::ecr::push::Push;
-use quorate_api::ecr::rows::{Image, Settings};
+use quorate_api::ecr::rows::{self, Image};
 use quorate_api::records::Changes;
 use quorate_api::{Caller, Context, Intent, Operation};
 use quorate_aws::exception::Exception;
@@ -117,8 +117,36 @@ impl Registry {
             .put(&push.digest, push.bytes.clone())
             .await
             .map_err(exception)?;
-        self.commit(caller, |cx, changes| push.record(cx, &stored, changes))
+        let architecture = self.architecture(push).await;
+        self.commit(caller, |cx, changes| {
+            push.record(cx, &stored, architecture.as_deref(), changes)
+        })
+        .await
+    }
+
+    /// Reads the CPU architecture from an image's configuration. Returns `None` for an index and for an artifact.
+    async fn architecture(&self, push: &Push) -> Option<String> {
+        const CONFIG_BYTES_MAX: u64 = 1 << 20;
+        const NAME_BYTES_MAX: usize = 32;
+        #[derive(serde::Deserialize)]
+        struct Config {
+            architecture: String,
+        }
+        let config = push
+            .manifest
+            .config
+            .as_ref()
+            .filter(|it| it.size <= CONFIG_BYTES_MAX)?;
+        let content = self
+            .store
+            .read(&config.digest, config.size, 0..config.size)
             .await
+            .ok()?;
+        let bytes = content.try_collect::<Vec<_>>().await.ok()?.concat();
+        let name = serde_json::from_slice::<Config>(&bytes).ok()?.architecture;
+        let is_name = (1..=NAME_BYTES_MAX).contains(&name.len())
+            && name.bytes().all(|it| it.is_ascii_alphanumeric());
+        is_name.then_some(name)
     }
 
     /// Reads a manifest and verifies its digest. A client that pulls by tag has no digest to verify it with.
@@ -178,12 +206,12 @@ impl Registry {
     ) -> Option<String> {
         let state = self.consensus.state();
         let add_alias = |cx: &Context<'_>, changes: &mut Changes| {
-            let mut settings = Settings::record(cx.state);
+            let mut settings = rows::settings(cx.state);
             settings.data.aliases.insert(called.to_owned());
             changes.put(&settings);
             Ok(())
         };
-        let settings = Settings::record(&state).data;
+        let settings = rows::settings(&state).data;
         let has_room =
             state.version() >= StateVersion::DELIVERY && settings.aliases.len() < ALIASES_MAX / 2;
         let is_known = is_known_host(&state, self.executor.arn_scope(), called)

@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
-use quorate_resources::blobs::{Blob, Digest};
+use quorate_resources::blobs::Blob;
+pub use quorate_resources::images::{Image, Replication, Scanning, Settings, Tag};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::blobs;
 use crate::context::Context;
@@ -48,27 +48,6 @@ pub struct Encryption {
     pub kms_key: Option<String>,
 }
 
-/// An image manifest. The manifest's own bytes are stored as a blob, and count as one of its layers.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Image {
-    pub digest: Digest,
-    pub media_type: String,
-    pub artifact_type: Option<String>,
-    pub subject: Option<Digest>,
-    pub manifest_bytes: u64,
-    /// The total size of the layers. For an index, the size of its largest image.
-    pub bytes: u64,
-    pub pushed_at: Millis,
-    pub was_pushed_by_digest: bool,
-    /// When the image was last pushed again, for example with another tag.
-    pub retagged_at: Option<Millis>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct Tag {
-    pub digest: Digest,
-}
-
 /// Says that a repository has a blob. Access is decided by repository.
 #[derive(Serialize, Deserialize)]
 pub struct Layer {
@@ -76,56 +55,18 @@ pub struct Layer {
     pub collect_at: Option<Millis>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Settings {
-    /// The host in `repositoryUri`, regardless of the address that the client called.
-    pub host: Option<String>,
-    /// Account ids and host names that mean this registry in a task definition.
-    pub aliases: BTreeSet<String>,
-    pub scanning: Scanning,
-    pub replication: Replication,
-}
-
-/// The scanning configuration, which is only stored and returned. The model has validated its rules.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Scanning {
-    pub scan_type: Option<String>,
-    pub rules: Vec<Value>,
-}
-
-/// The replication configuration, which is only stored and returned.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Replication {
-    pub rules: Vec<Value>,
-}
-
 impl Resource for Repository {
     const KIND: &'static str = "ecr:repository";
-}
-
-impl Resource for Image {
-    const KIND: &'static str = "ecr:image";
-}
-
-impl Resource for Tag {
-    const KIND: &'static str = "ecr:tag";
 }
 
 impl Resource for Layer {
     const KIND: &'static str = "ecr:layer";
 }
 
-impl Resource for Settings {
-    const KIND: &'static str = "ecr:registry";
-}
-
-impl Settings {
-    pub fn record(state: &State) -> Record<Self> {
-        Record::get(state, "cluster").unwrap_or_else(|| Record::new("cluster", Self::default()))
-    }
+/// The registry's settings, or their defaults.
+pub fn settings(state: &State) -> Record<Settings> {
+    Record::get(state, Settings::ID)
+        .unwrap_or_else(|| Record::new(Settings::ID, Settings::default()))
 }
 
 pub fn key<T: Resource>(repository: &str, name: &str) -> RowKey {
@@ -176,9 +117,9 @@ pub fn no_repository(name: &str, account: &str) -> Exception {
 }
 
 pub fn check_registry(cx: &Context<'_>, id: Option<&String>) -> Result<(), Exception> {
-    match id.filter(|id| {
-        **id != cx.arn_scope.account && !Settings::record(cx.state).data.aliases.contains(*id)
-    }) {
+    match id
+        .filter(|id| **id != cx.arn_scope.account && !settings(cx.state).data.aliases.contains(*id))
+    {
         Some(id) => Err(Exception::invalid_parameter(format!(
             "This registry has the id {}, not {id}. To accept both: quorate registry configure --alias {id}",
             cx.arn_scope.account

@@ -1,5 +1,6 @@
 //! `network`: throughput, set-up time and propagation of the task network, on three machines in network namespaces.
 
+mod encrypted;
 mod scale;
 mod timings;
 
@@ -55,6 +56,7 @@ async fn measure(options: &Options) -> Result<Vec<Figure>> {
     figures.push(timings::rule_change(&hosts, &db, &other, rounds)?);
     figures.push(timings::dns(&hosts, rounds).await?);
     figures.extend(timings::set_up(&mut hosts, rounds).await?);
+    figures.extend(encrypted::throughput(&hosts, &db, &app, rounds).await?);
     figures.extend(scale::work_per_change(&hosts, options.quick).await?);
     Ok(figures)
 }
@@ -68,35 +70,47 @@ fn throughput(hosts: &Hosts, db: &Value, app: &Value, rounds: usize) -> Result<V
         );
         machine.run("sh", &["-c", &script])?;
     }
-    let mut pairs = Vec::new();
-    for _ in 0..rounds {
-        let plain = iperf(a1.command("iperf3"), a2.command("iperf3"), "192.0.2.1")?;
-        pairs.push((
-            plain,
+    compare(
+        ["plain vxlan", "task to task"],
+        (rounds, 0.8),
+        || iperf(a1.command("iperf3"), a2.command("iperf3"), "192.0.2.1"),
+        || {
             iperf(
                 hosts.in_network_of(db, "iperf3"),
                 hosts.in_network_of(app, "iperf3"),
                 address(db),
-            )?,
-        ));
-    }
-    let ratio = Figure::new(
-        "throughput, tasks over plain vxlan",
-        median(pairs.iter().map(|(plain, ours)| ours / plain)),
-        "x",
-    );
+            )
+        },
+    )
+}
+
+/// Alternates between a peer's link and the task network. Returns the medians of both, and of their ratio.
+fn compare(
+    [peer_name, name]: [&str; 2],
+    (rounds, ratio_min): (usize, f64),
+    peer: impl Fn() -> Result<f64>,
+    ours: impl Fn() -> Result<f64>,
+) -> Result<Vec<Figure>> {
+    let pairs: Vec<(f64, f64)> = (0..rounds)
+        .map(|_| Ok((peer()?, ours()?)))
+        .collect::<Result<_>>()?;
     Ok(vec![
         Figure::new(
-            "throughput, plain vxlan",
+            format!("throughput, {peer_name}"),
             median(pairs.iter().map(|pair| pair.0)),
             "Gbit/s",
         ),
         Figure::new(
-            "throughput, task to task",
+            format!("throughput, {name}"),
             median(pairs.iter().map(|pair| pair.1)),
             "Gbit/s",
         ),
-        ratio.at_least(0.8),
+        Figure::new(
+            format!("throughput, tasks over {peer_name}"),
+            median(pairs.iter().map(|pair| pair.1 / pair.0)),
+            "x",
+        )
+        .at_least(ratio_min),
     ])
 }
 

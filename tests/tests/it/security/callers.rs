@@ -137,6 +137,7 @@ async fn ask_as_the_owner(
         ..Default::default()
     };
     let request = wire::Request {
+        is_for_successor: false,
         id: 1,
         task_id: id("taskArn"),
         kind: Some(wire::request::Kind::Secrets("main".to_owned())),

@@ -38,6 +38,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-files",
             "quorate-bugs",
             "quorate-resources",
+            "quorate-client",
             "quorate-dataplane",
             "quorate-logstore",
             "quorate-pki",
@@ -273,6 +274,10 @@ pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
             "node/agent/src/network/netlink.rs",
             "node/dataplane/src/floating.rs",
         ],
+    ),
+    (
+        "nl_wireguard",
+        &["node/agent/src/network/wireguard/device.rs"],
     ),
     ("hickory_proto", &["node/dataplane/src/dns/"]),
     (

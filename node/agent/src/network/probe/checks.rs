@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
+use std::net::UdpSocket;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_dataplane::OwnNetwork;
+use quorate_dataplane::{OwnNetwork, gateway};
 use quorate_proto::agent::NetworkCheck;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -16,6 +17,7 @@ use super::gateways;
 use super::hop::{BlockedHop, HostFirewall};
 use super::local::{LocalProbes, Site};
 use super::peers::{self, Listeners};
+use super::silence::Paths;
 use crate::network::firewall::Peer;
 use crate::network::{TaskNetwork, support};
 use crate::runtime::Docker;
@@ -44,6 +46,7 @@ pub(crate) struct Checks {
 struct Targets {
     own: OwnNetwork,
     peers: Vec<Peer>,
+    paths: Paths,
     listeners: Option<Listeners>,
     /// This instance has a loopback address, but some other instance does not.
     is_isolated: bool,
@@ -171,7 +174,11 @@ impl Checks {
             io::Result::Ok(with_fixes(&blocked?, targets.own).await)
         };
         let between = async {
-            let by_gateway = gateways::problems(targets.own, network.mtu(), &targets.peers).await?;
+            let by_gateway =
+                gateways::problems(targets.own, network.mtu(), &targets.peers, |peer| {
+                    targets.paths.why_silent(peer)
+                })
+                .await?;
             let answering = targets
                 .peers
                 .iter()
@@ -244,9 +251,15 @@ async fn targets(network: &TaskNetwork) -> Option<Targets> {
     let mut peers = Vec::from_iter(subnet.links(&network.netlink).remote(hosts).cloned());
     peers.sort_by_key(|peer| (peer.subnet < own.subnet, peer.subnet));
     peers.truncate(PEERS_MAX);
+    let handshakes = subnet.tunnel.as_ref().map(|it| it.peers_with_handshake());
     Some(Targets {
         own,
         peers,
+        paths: Paths {
+            own,
+            hosts: hosts.clone(),
+            handshakes: handshakes.unwrap_or_default(),
+        },
         listeners: Listeners::after(&installed.table, own.host).filter(|_| !own.host.is_loopback()),
         is_isolated: own.host.is_loopback() && hosts.values().any(|peer| !peer.host.is_loopback()),
     })
@@ -262,7 +275,19 @@ async fn misconfigurations(network: &TaskNetwork, targets: &Targets) -> io::Resu
     let overlaps = overlaps.map(|route| {
         format!("task-network-range {range} overlaps {route}, which this machine uses")
     });
-    Ok(isolated.into_iter().chain(overlaps).collect())
+    // The agents of one machine share an address too, but their gateways are local.
+    let own = targets.own;
+    let same_address = targets.paths.hosts.values().filter(|peer| {
+        !own.is_encrypted
+            && !own.host.is_loopback()
+            && peer.host == own.host
+            && UdpSocket::bind((gateway(peer.subnet), 0)).is_err()
+    });
+    Ok(isolated
+        .into_iter()
+        .chain(overlaps)
+        .chain(same_address.map(Paths::same_address))
+        .collect())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use quorate_dataplane::{OwnNetwork, gateway};
@@ -10,15 +10,16 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
-use super::hop::{HostPort, allow_elsewhere};
-use crate::network::VXLAN_OVERHEAD;
 use crate::network::firewall::Peer;
+use crate::network::overhead;
 
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
 const IP_HEADER_BYTES: usize = 20;
+const ICMP_HEADER_BYTES: usize = 8;
 const SMALL_BYTES: usize = 64;
-const TRIES: usize = 4;
+/// Enough for a round trip of three seconds.
+const TRIES: usize = 7;
 const TRY_WAIT: Duration = Duration::from_millis(500);
 
 /// Pings each peer's gateway. Returns a description of the problem for each peer that fails, by instance id.
@@ -26,24 +27,23 @@ pub(super) async fn problems(
     own: OwnNetwork,
     mtu: u32,
     peers: &[Peer],
+    why_silent: impl Fn(&Peer) -> String,
 ) -> io::Result<BTreeMap<String, String>> {
     let gateways = peers.iter().map(|peer| gateway(peer.subnet)).collect();
     let silent = unanswered(&gateways, SMALL_BYTES).await?;
     let too_large = unanswered(&(&gateways - &silent), mtu as usize).await?;
-    let problem = |Peer {
-                       instance,
-                       host,
-                       subnet,
-                   }: &Peer| {
+    let problem = |peer: &Peer| {
+        let Peer {
+            instance,
+            host,
+            subnet,
+            ..
+        } = peer;
         if silent.contains(&gateway(*subnet)) {
-            return Some(format!(
-                "no answer from {instance} at {host} over vxlan; allow UDP port {} between the machines, and ICMP on the task network: {}",
-                own.vxlan_port,
-                allow_elsewhere(HostPort::udp(own.vxlan_port, "the task network"))
-            ));
+            return Some(why_silent(peer));
         }
         too_large.contains(&gateway(*subnet)).then(|| {
-            format!("packets of {mtu} bytes do not reach {instance} at {host}, and small ones do; raise the path's MTU to {}, or lower task-mtu on every agent", mtu + VXLAN_OVERHEAD)
+            format!("packets of {mtu} bytes do not reach {instance} at {host}, and small ones do; raise the path's MTU to {}, or lower task-mtu on every agent", mtu + overhead(own))
         })
     };
     Ok(peers
@@ -52,10 +52,32 @@ pub(super) async fn problems(
         .collect())
 }
 
+/// Sends an echo request to each target, and does not wait for answers.
+pub(crate) fn ping(targets: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
+    if !targets.is_empty() {
+        let socket = icmp_socket()?;
+        for target in targets {
+            // The send fails while WireGuard has no endpoint for the target.
+            let _ = socket.send_to(
+                &echo_request(ICMP_HEADER_BYTES),
+                &SocketAddrV4::new(*target, 0).into(),
+            );
+        }
+    }
+    Ok(())
+}
+
+fn icmp_socket() -> io::Result<Socket> {
+    Socket::new(
+        Domain::IPV4,
+        Type::RAW.nonblocking(),
+        Some(Protocol::ICMPV4),
+    )
+}
+
 /// The targets that answer no echo request of `bytes`, IP header included.
 async fn unanswered(targets: &BTreeSet<Ipv4Addr>, bytes: usize) -> io::Result<BTreeSet<Ipv4Addr>> {
-    let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?;
-    socket.set_nonblocking(true)?;
+    let socket = icmp_socket()?;
     let (socket, mut waiting) = (UdpSocket::from_std(socket.into())?, targets.clone());
     let (request, mut reply) = (echo_request(bytes - IP_HEADER_BYTES), vec![0; bytes + 1]);
     for _ in 0..TRIES {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 
-use crate::network::names::{VETH_PREFIX, VXLAN};
+use crate::network::names::{OVERLAY, VETH_PREFIX};
 use crate::network::netfilter::run;
 
 const DOCKER_BRIDGE: &str = "docker0";
@@ -242,14 +242,14 @@ impl BlockedHop {
     pub fn fix(&self, firewall: &HostFirewall) -> String {
         use HostFirewall::{Firewalld, Other, Ufw};
         let veths = format!("{VETH_PREFIX}+");
-        let links = format!("{{ \"{VETH_PREFIX}*\", \"{VXLAN}\" }}");
+        let links = format!("{{ \"{VETH_PREFIX}*\", \"{OVERLAY}\" }}");
         let on_both =
-            |rule: &dyn Fn(&str) -> String| format!("{} && {}", rule(&veths), rule(VXLAN));
+            |rule: &dyn Fn(&str) -> String| format!("{} && {}", rule(&veths), rule(OVERLAY));
         match (self, firewall) {
             (Self::NotServed(_), _) => "systemctl restart quorate-agent".to_owned(),
             (Self::FromOtherMachine(ports), _) => firewall.allow(None, ports),
             (Self::FromTask(_) | Self::BetweenTasks | Self::FromProxy, Firewalld(_)) => {
-                let links = [&veths, VXLAN].map(|link| format!("--add-interface={link}"));
+                let links = [&veths, OVERLAY].map(|link| format!("--add-interface={link}"));
                 firewall_cmd(["--zone=trusted".to_owned()].into_iter().chain(links))
             }
             (Self::FromTask(ports), _) => firewall.allow(Some(&veths), ports),

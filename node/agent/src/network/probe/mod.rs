@@ -15,10 +15,12 @@ mod gateways;
 mod hop;
 mod local;
 mod peers;
+mod silence;
 mod sockets;
 mod wiring;
 
 pub(super) use self::checks::Checks;
+pub(super) use self::gateways::ping;
 pub use self::hop::{BlockedHop, HostFirewall, HostPort, Zones};
 pub use self::local::{Reach, reach_from_outside};
 pub(crate) use self::local::{Site, probe_tasks};

@@ -45,7 +45,7 @@ pub(super) async fn unreached(
         };
         let Peer { instance, host, .. } = peer;
         let text = format!(
-            "{from} a task on {instance} at {host}, although that machine answers over vxlan. Either its probe container did not start in time, or one of the firewalls does not forward on qtask+ and quorate0; `quorate doctor` on each machine prints the fix"
+            "{from} a task on {instance} at {host}, although that machine answers on the task network. Either its probe container did not start in time, or one of the firewalls does not forward on qtask+ and quorate0; `quorate doctor` on each machine prints the fix"
         );
         Some((instance.clone(), text))
     };
@@ -62,7 +62,9 @@ impl Listeners {
     /// The listeners of the next serving machine in address order, so that each machine is not tested by all the others.
     pub(super) fn after(table: &Table, own: Ipv4Addr) -> Option<Self> {
         let serving = table.values().filter_map(|value| match value {
-            Value::Ingress(one) if one.is_available && one.failed_balancers.is_empty() => {
+            Value::Ingress(one)
+                if one.is_available && !one.is_at_other_site && one.failed_balancers.is_empty() =>
+            {
                 Some((Ipv4Addr::from(one.address), one))
             }
             _ => None,

@@ -81,7 +81,7 @@ const PREPARE_WAIT: Duration = Duration::from_secs(180);
 /// The pause before resubscribing to events after the engine has disconnected.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
 /// The capabilities that every Docker engine supports.
-const CAPABILITIES: [&str; 11] = [
+const CAPABILITIES: [&str; 12] = [
     copy_mark::CAPABILITY,
     quorate_resources::extensions::CAPABILITY,
     "ecs.capability.pid-ipc-namespace-sharing",
@@ -89,6 +89,7 @@ const CAPABILITIES: [&str; 11] = [
     "quorate.capability.exec-user",
     "quorate.capability.log-drivers",
     "quorate.capability.probes",
+    quorate_resources::sites::PULL_CAPABILITY,
     "quorate.capability.registry-credentials",
     "quorate.capability.ulimits",
     "quorate.capability.volume-copies",

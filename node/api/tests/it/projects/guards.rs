@@ -205,7 +205,26 @@ fn an_outdated_env_file_does_not_drop_a_value() {
     site.assert_stops(&without("/mine"), "env_file in laptop:/yours");
     site.apply(&with(without("/mine"), "acceptRisks", json!(true)));
     site.apply(&json!({"name": "shop", "action": "rollback"}));
-    site.assert_stops(&without("/theirs"), "env_file in laptop:/yours");
+    site.assert_stops(&without("/theirs"), "a rollback restored");
+
+    // The restored version comes from a checkout that never had the variable.
+    site.apply(&with_token("/mine"));
+    site.apply(&with(without("/yours"), "only", json!(["cache"])));
+    site.apply(&without("/mine"));
+    site.apply(&json!({"name": "shop", "action": "rollback"}));
+    site.assert_stops(&without("/yours"), "a rollback restored");
+}
+
+#[test]
+fn an_unchanged_up_keeps_the_history() {
+    let mut site = Site::new();
+    for checkout in ["/mine", "/yours"] {
+        site.apply(&up(checkout, &[plain("web")]));
+        assert_eq!(
+            site.project().versions[0].origin.to_string(),
+            "laptop:/mine"
+        );
+    }
 }
 
 #[test]

@@ -3,17 +3,21 @@
 use std::collections::BTreeSet;
 
 use super::plan::Plan;
-use super::view::{ServiceView, TaskRole};
+use super::view::{Member, ServiceView, TaskRole};
 use super::{launch, order, replica};
 use crate::command::Transition;
 use crate::documents::Scheduling;
 use crate::ids::InstanceId;
 use crate::mint::IdGenerator;
-use crate::placement::RuleError;
-use crate::state::{Deployment, InstanceStatus, Task};
+use crate::placement::{ImagePlatforms, RuleError};
+use crate::state::{Deployment, Instance, InstanceStatus, Rollout, Task};
 
 /// How often a daemon checks whether the replica tasks have left a draining instance.
 const LAST_AGAIN_MS: u64 = 5_000;
+/// A deployment completes without an instance that has been disconnected for this long. A change of node takes less.
+const ABSENT_AFTER_MS: u64 = 15_000;
+/// How often a deployment in progress checks for disconnected instances. A disconnect does not make a service due.
+const ABSENT_POLL_MS: u64 = 10_000;
 
 pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let Some(primary) = service_view.lead else {
@@ -31,20 +35,35 @@ pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: 
     let missing = eligible.difference(&served).count() as u64;
     let started = start(service_view, plan, &eligible, &served, mint);
     let short = if plan.has_more { 0 } else { missing - started };
-    let mut healthy = service_view.healthy_count();
+    // A disconnected instance counts as healthy, so that it does not use up the tasks that may be down at once.
+    let absent = BTreeSet::from_iter(
+        eligible
+            .iter()
+            .filter(|id| !service_view.is_connected(**id)),
+    );
+    let present = service_view
+        .members
+        .iter()
+        .filter(|one| one.is_healthy && !absent.contains(&one.task.instance));
+    let mut healthy = (present.count() + absent.len()) as u64;
     leave(service_view, plan, &eligible, &mut healthy);
     replica::replace(
         service_view,
         plan,
         short,
         &mut healthy,
-        // No other instance can replace a lost task of a daemon.
+        // No other instance can replace a daemon's task that is lost or out of reach.
         |task| {
             goes_last(service_view)(task)
+                || absent.contains(&task.instance)
                 || task.lost_at.is_some() && eligible.contains(&task.instance)
         },
     );
     plan.look_at(service_view.next_health_change());
+    let waits = !absent.is_empty() || service_view.leaving().next().is_some();
+    if waits && primary.rollout == Rollout::InProgress {
+        plan.look_at(Some(service_view.now.plus_ms(ABSENT_POLL_MS)));
+    }
     if service_view
         .members
         .iter()
@@ -72,18 +91,65 @@ pub(super) fn count(service_view: &ServiceView<'_>, plan: &mut Plan) {
     }
 }
 
+/// The disconnected instances that a daemon's deployment has not reached, if every other instance runs a healthy new task.
+/// Empty while the deployment has to wait, and for a service that is no daemon.
+pub(super) fn left_behind<'a>(
+    service_view: &ServiceView<'a>,
+    primary: &Deployment,
+) -> Vec<&'a Instance> {
+    if service_view.service.spec.scheduling != Scheduling::Daemon
+        || primary.rollout != Rollout::InProgress
+    {
+        return Vec::new();
+    }
+    let is_done =
+        |one: &Member<'_>| one.is_of(primary.id) && one.role == TaskRole::Staying && one.is_healthy;
+    let done = BTreeSet::from_iter(
+        service_view
+            .members
+            .iter()
+            .filter(|one| is_done(one))
+            .map(|one| one.task.instance),
+    );
+    let eligible = eligible(service_view, primary).unwrap_or_default();
+    let rest = Vec::from_iter(
+        eligible
+            .difference(&done)
+            .filter_map(|id| service_view.state.instance(id)),
+    );
+    let is_absent = |one: &&Instance| {
+        !one.connected && service_view.now.since_ms(one.connection_changed_at) >= ABSENT_AFTER_MS
+    };
+    let is_settled =
+        |one: &Member<'_>| is_done(one) || !service_view.is_connected(one.task.instance);
+    if !done.is_empty() && rest.iter().all(is_absent) && service_view.members.iter().all(is_settled)
+    {
+        rest
+    } else {
+        Vec::new()
+    }
+}
+
 /// Instances that take tasks, have what the definition requires and satisfy the constraints.
 fn eligible(
     service_view: &ServiceView<'_>,
     deployment: &Deployment,
 ) -> Result<BTreeSet<InstanceId>, RuleError> {
-    let is_eligible = launch::is_eligible(service_view, deployment)?;
+    let is_eligible = launch::is_eligible(service_view.state, service_view.service, deployment)?;
     let live = service_view
         .state
         .instances_in(&service_view.service.key.cluster);
+    // An image for another architecture must not take a running daemon away from its instance.
+    let images = ImagePlatforms::of_deployment(service_view.state, deployment.id);
+    let runs_it = |instance: &Instance| {
+        service_view
+            .members
+            .iter()
+            .any(|one| one.task.instance == instance.id)
+    };
     let eligible = live
-        .filter(|instance| instance.status == InstanceStatus::Active)
-        .filter(|instance| is_eligible(instance));
+        .filter(|instance| instance.status == InstanceStatus::Active && is_eligible(instance))
+        .filter(|instance| images.iter().all(|it| it.runs_on(instance)) || runs_it(instance));
     Ok(eligible.map(|instance| instance.id).collect())
 }
 

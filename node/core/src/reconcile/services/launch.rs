@@ -5,16 +5,17 @@ use std::iter;
 use super::plan::Plan;
 use super::view::{Member, ServiceView};
 use super::{messages, provisioning};
+use crate::State;
 use crate::command::{NewTask, ServiceStart, TaskDemand};
 use crate::documents::{
     Document, Launch, Overrides, Propagation, ServiceSpec, StrategyItem, Tag, Tags,
 };
 use crate::ids::{InstanceId, ProviderName, TaskId};
 use crate::mint::IdGenerator;
-use crate::network::NetworkRequest;
+use crate::network::{NetworkRequest, SUBNET_ATTRIBUTE};
 use crate::placement::{
-    Constraint, Facts, Need, Order, Placement, Pool, Problem, ProviderPlacement, ProviderRequest,
-    Refusal, Refused, RuleError, Rules, Strategy, find, place, place_on, share,
+    Constraint, Facts, ImagePlatforms, Need, Order, Placement, Pool, Problem, ProviderPlacement,
+    ProviderRequest, Refusal, Refused, RuleError, Rules, Strategy, find, place, place_on, share,
 };
 use crate::state::{Deployment, Instance, Membership, Revision, Service, TaskDefinition, Topic};
 
@@ -52,17 +53,25 @@ impl<'a> TaskTemplate<'a> {
         let revision = service_view.state.revision(deployment.id)?;
         let is_fargate =
             revision.spec.launch_type == ProviderName::FARGATE && revision.spec.strategy.is_empty();
+        let mut need = Need::of(
+            service_view.state,
+            &service_view.service.key.cluster,
+            definition,
+            &Overrides::default(),
+            &NetworkRequest::of_revision(&revision.document),
+        );
+        if !revision.image_digests.is_empty() {
+            need.platforms =
+                ImagePlatforms::of(service_view.state, definition, &revision.image_digests);
+        }
+        if needs_task_network(service_view.state, revision) {
+            need.attributes.push(SUBNET_ATTRIBUTE.to_owned());
+        }
         Some(Self {
             deployment,
             definition,
             revision,
-            need: Need::of(
-                service_view.state,
-                &service_view.service.key.cluster,
-                definition,
-                &Overrides::default(),
-                &NetworkRequest::of_revision(&revision.document),
-            ),
+            need,
             launch,
             rules: if is_fargate {
                 rules.within(Pool::fargate())
@@ -175,6 +184,11 @@ impl<'a> TaskTemplate<'a> {
         };
         provider_request.place(mint)
     }
+}
+
+/// Whether a revision's tasks get traffic from proxies, which reach only instances of the task network once it is encrypted.
+fn needs_task_network(state: &State, revision: &Revision) -> bool {
+    !revision.spec.balancing.is_empty() && state.encrypts_network()
 }
 
 /// Combines the service's and the definition's constraints with the service's strategies.
@@ -375,13 +389,14 @@ pub(super) fn start_at(
 /// Returns a predicate for the instances that have the deployment's required attributes and satisfy its constraints, ignoring
 /// `distinctInstance`. Fails if the rules cannot be parsed.
 pub(super) fn is_eligible<'a>(
-    service_view: &ServiceView<'a>,
+    state: &'a State,
+    service: &Service,
     deployment: &Deployment,
 ) -> Result<impl Fn(&Instance) -> bool + use<'a>, RuleError> {
-    let state = service_view.state;
     let definition = state.definition(&deployment.definition);
-    let wanted = definition.map(|one| rules(service_view.service, one).map(|rules| (one, rules)));
+    let wanted = definition.map(|one| rules(service, one).map(|rules| (one, rules)));
     let wanted = wanted.transpose()?;
+
     Ok(move |instance: &Instance| {
         let Some((definition, rules)) = &wanted else {
             return false;
@@ -425,7 +440,10 @@ pub(super) fn closeness(why: &Refusal) -> u8 {
         Refusal::Capacity(_) | Refusal::Volume(..) | Refusal::NotActive => 0,
         Refusal::AgentDisconnected | Refusal::RuntimeDown => 1,
         Refusal::Overcommitted => 2,
-        Refusal::Attribute(_) | Refusal::OldCopy(_) | Refusal::VolumeBlocked(_) => 3,
+        Refusal::Platform(_)
+        | Refusal::Attribute(_)
+        | Refusal::OldCopy(_)
+        | Refusal::VolumeBlocked(_) => 3,
         Refusal::Cpu => 4,
         Refusal::Memory => 5,
         Refusal::Gpu | Refusal::Addresses(_) => 6,

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use quorate_resources::sites::ABSENT_EVENT;
+
 use super::launch::closeness;
 use super::plan::Plan;
+use super::pulls;
 use super::view::{Member, ServiceView, TaskRole};
 use crate::documents::Controller;
 use crate::ids::{DeploymentId, TaskId};
 use crate::monitoring::ALARM;
 use crate::placement::{Refusal, Refused, RuleError};
-use crate::state::{Deployment, Membership, StopCode, Task};
+use crate::state::{Deployment, Instance, Membership, StopCode, Task, Topic};
 use crate::table::RowKey;
 
 /// The last sentence of placement failure messages, as in ECS.
@@ -166,6 +169,48 @@ pub(super) fn completed(service_view: &ServiceView<'_>, id: DeploymentId) -> Str
     of(
         service_view,
         format!("(deployment {id}) deployment completed."),
+    )
+}
+
+/// Says why an outdated task keeps running, although its service stops tasks before it starts their successors.
+pub(super) fn pulling(service_view: &ServiceView<'_>, task: &Task) -> (Topic, String) {
+    let image = service_view
+        .lead
+        .and_then(|it| pulls::foreign_image(service_view.state, it.id, task.instance));
+    let (topic, text) = match image {
+        Some(image) => (
+            Topic::Blocked,
+            format!(
+                "keeps (task {}) running, because (container-instance {}) cannot run the new revision. {image}",
+                task.id, task.instance
+            ),
+        ),
+        None => (
+            Topic::Pulling,
+            "is pulling the new images before it stops the old tasks.".to_owned(),
+        ),
+    };
+    (topic, of(service_view, text))
+}
+
+/// The event for a daemon's deployment that completes without some instances.
+pub(super) fn absent(
+    service_view: &ServiceView<'_>,
+    id: DeploymentId,
+    instances: &[&Instance],
+) -> String {
+    const NAMED_MAX: usize = 20;
+    let name = |one: &&Instance| match one.site() {
+        "" => format!("{} (container-instance {})", one.hostname, one.id),
+        site => format!("{} at {site} (container-instance {})", one.hostname, one.id),
+    };
+    let mut names = Vec::from_iter(instances.iter().take(NAMED_MAX).map(name));
+    names.extend(
+        (instances.len() > NAMED_MAX).then(|| format!("and {} more", instances.len() - NAMED_MAX)),
+    );
+    of(
+        service_view,
+        format!("(deployment {id}) {ABSENT_EVENT} {}.", names.join(", ")),
     )
 }
 
@@ -399,6 +444,7 @@ fn refusal_text(why: &Refusal) -> String {
         }
         Refusal::Attribute(_) => "is missing an attribute required by your task.".to_owned(),
         Refusal::VolumeBlocked(block) => format!("cannot take the task. {block}"),
+        Refusal::Platform(image) => format!("cannot take the task. {image}"),
         Refusal::Capacity(_)
         | Refusal::NotActive
         | Refusal::AgentDisconnected

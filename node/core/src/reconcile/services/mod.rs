@@ -20,6 +20,7 @@ mod pauses;
 mod plan;
 mod progress;
 mod provisioning;
+pub(crate) mod pulls;
 mod replica;
 mod sets;
 mod spread;
@@ -29,6 +30,9 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use plan::Plan;
+use view::ServiceView;
+
 use super::Policy;
 use crate::apply;
 use crate::command::{Command, Entry, Item, ServiceStep};
@@ -37,9 +41,6 @@ use crate::ids::{InstanceId, ServiceKey};
 use crate::mint::IdGenerator;
 use crate::state::{RebalanceNeed, Service, ServiceStatus, State, Task};
 use crate::time::Millis;
-
-use plan::Plan;
-use view::ServiceView;
 
 /// The most tasks that one step starts or stops. This keeps an entry far below the log's size limit.
 const TASKS_PER_STEP: usize = 100;

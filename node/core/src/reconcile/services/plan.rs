@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::TASKS_PER_STEP;
-use super::messages;
 use super::provisioning::Unplaced;
 use super::view::{Member, ServiceView, TaskRole};
+use super::{TASKS_PER_STEP, messages};
 use crate::command::{
     HookStart, NewEvent, NewWaiting, ServiceStart, ServiceStep, ServiceStop, Transition,
 };
@@ -213,7 +212,7 @@ impl Plan {
     /// Whether the topic's last event no longer holds, so that the same event may be emitted again.
     fn is_over(&self, service_view: &ServiceView<'_>, topic: Topic) -> bool {
         match topic {
-            Topic::SteadyState => true,
+            Topic::SteadyState | Topic::Pulling => true,
             Topic::Placement => {
                 !self.start.is_empty()
                     || service_view.staying().count() as u64 >= service_view.desired

@@ -2,7 +2,7 @@
 
 use super::plan::Plan;
 use super::view::{Member, ServiceView, TaskRole};
-use super::{messages, pauses, traffic};
+use super::{daemon, messages, pauses, traffic};
 use crate::command::Transition;
 use crate::documents::Stage;
 use crate::ids::DeploymentId;
@@ -70,7 +70,8 @@ pub(super) fn transitions(service_view: &ServiceView<'_>, plan: &mut Plan) {
         return traffic::advance(service_view, plan, primary);
     }
     let is_steady = service_view.is_steady();
-    if !is_steady && !succeeds_early(service_view, primary) {
+    let absent = daemon::left_behind(service_view, primary);
+    if !is_steady && absent.is_empty() && !succeeds_early(service_view, primary) {
         return;
     }
     if pauses::is_paused(service_view, plan, primary, &[Stage::PostScaleUp]) {
@@ -79,6 +80,9 @@ pub(super) fn transitions(service_view: &ServiceView<'_>, plan: &mut Plan) {
     if primary.rollout == Rollout::InProgress {
         if bakes(service_view, plan, primary) {
             return;
+        }
+        if !absent.is_empty() {
+            plan.emit(messages::absent(service_view, primary.id, &absent));
         }
         plan.turns.push(Transition::Complete(primary.id));
         plan.emit(messages::completed(service_view, primary.id));

@@ -3,10 +3,10 @@
 //! Replacements start before any task is stopped, as far as `maximumPercent` and capacity allow. An old task is stopped once a
 //! replacement is healthy. It is stopped earlier only to make room, and never if that would violate `minimumHealthyPercent`.
 
-use super::order;
 use super::plan::Plan;
 use super::view::{Member, ServiceView, TaskRole};
-use super::{balance, launch, messages, throttle};
+use super::{balance, launch, messages, order, pulls, throttle};
+use crate::documents::Scheduling;
 use crate::mint::IdGenerator;
 use crate::state::{Deployment, Task, Topic};
 use crate::time::Millis;
@@ -141,9 +141,10 @@ pub(super) fn replace(
         if short > 0 && doubtful.iter().any(|one| !one.is_lost()) {
             plan.look_at(Some(service_view.now.plus_ms(DOUBT_POLL_MS)));
         }
+        let awaits_pull = awaits_pull(service_view, plan);
         let more = more
             .into_iter()
-            .filter(|one| !plan.is_stopping(&one.task.id));
+            .filter(|one| !plan.is_stopping(&one.task.id) && !awaits_pull(one));
         let mut more = order::first(service_view, more, short.saturating_sub(freed));
         let mut unhealthy_left = unhealthy_allowance(service_view, plan, *healthy);
         more.retain(|one| {
@@ -153,6 +154,23 @@ pub(super) fn replace(
             goes
         });
         stop(service_view, plan, more, healthy);
+    }
+}
+
+/// Returns a predicate for the outdated tasks that must not be stopped yet, because their instance lacks the new images.
+fn awaits_pull<'a>(
+    service_view: &ServiceView<'a>,
+    plan: &Plan,
+) -> impl Fn(&Member<'_>) -> bool + use<'a> {
+    let has_outdated = service_view
+        .leaving()
+        .any(|one| one.role == TaskRole::Outdated);
+    let awaited = has_outdated
+        .then(|| pulls::awaited(service_view.state, service_view.service, plan.wants_room))
+        .flatten();
+    move |one| {
+        one.role == TaskRole::Outdated
+            && awaited.as_ref().is_some_and(|(_, awaits)| awaits(one.task))
     }
 }
 
@@ -222,6 +240,19 @@ pub(super) fn report_if_blocked(
             Topic::Blocked,
             messages::unchecked(service_view),
         );
+    }
+    let is_daemon = service_view.service.spec.scheduling == Scheduling::Daemon;
+    let is_absent = |one: &Member<'_>| is_daemon && !service_view.is_connected(one.task.instance);
+    let awaits_pull = awaits_pull(service_view, plan);
+    if let Some(one) = service_view
+        .leaving()
+        .find(|one| awaits_pull(one) && !is_absent(one))
+    {
+        let (topic, message) = messages::pulling(service_view, one.task);
+        return plan.emit_about(service_view, topic, message);
+    }
+    if leaving > 0 && service_view.leaving().all(is_absent) {
+        return;
     }
     let moves = !plan.start.is_empty() || !plan.stop.is_empty() || service_view.ending_count() > 0;
     let is_reported = plan.wants_room || plan.is_unplaceable || in_doubt.is_some();

@@ -6,7 +6,7 @@ use super::plan::Plan;
 use super::{daemon, pauses, replica};
 use crate::balancing::TargetHealth;
 use crate::documents::Scheduling;
-use crate::ids::DeploymentId;
+use crate::ids::{DeploymentId, InstanceId};
 use crate::mint::IdGenerator;
 use crate::reconcile::Policy;
 use crate::state::health::{healthy_at, is_healthy, unhealthy_at};
@@ -180,6 +180,12 @@ impl<'a> ServiceView<'a> {
             || member.role == TaskRole::Unhealthy
                 && task.health() != Health::Unhealthy
                 && task.unhealthy_target().is_some_and(was_cut_off)
+    }
+
+    pub(super) fn is_connected(&self, instance: InstanceId) -> bool {
+        self.state
+            .instance(&instance)
+            .is_some_and(|one| one.connected)
     }
 
     pub(super) fn ending_count(&self) -> u64 {

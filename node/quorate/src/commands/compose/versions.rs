@@ -24,7 +24,7 @@ pub(crate) struct DownArgs {
     project: ProjectArgs,
     #[command(flatten)]
     change: ChangeArgs,
-    /// Also delete the project's named and anonymous volumes, after asking. External volumes and mounted directories are kept
+    /// Also delete the project's named and anonymous volumes, after asking. External volumes, mounted directories and volumes that the file no longer has are kept
     #[arg(long, short)]
     volumes: bool,
     /// Delete the volumes without asking
@@ -99,13 +99,14 @@ pub(super) async fn down(args: &DownArgs, client_args: &ClientArgs) -> Result<()
         let found = lookup::describe(&client, &submission.name).await?;
         let own = found
             .filter(|it| it.written_name.is_empty() || it.written_name == submission.written_name);
-        for volume in own.unwrap_or_default().volumes {
+        let own = own.unwrap_or_default();
+        for volume in own.volumes {
             if volume.is_disposable {
                 submission.delete_volumes.insert(volume.name);
             } else {
                 warn(&format!(
-                    "the volume {} is kept; `quorate volume ls` shows it",
-                    volume.name
+                    "the volume {0} is kept, because it is external, a mounted directory or no longer in the file. To delete it, run: quorate volume delete {0} --cluster {1}",
+                    volume.name, own.cluster
                 ));
             }
         }

@@ -4,7 +4,8 @@ use serde_json::Value;
 
 const REMOVED: &str = "[removed]";
 /// Settings, and members of API responses. Every text below one of them is removed, except the `name` of a name-value pair.
-const SENSITIVE: [&str; 20] = [
+const SENSITIVE: [&str; 21] = [
+    "https-proxy",
     "blob-s3-key",
     "join",
     "access-key",

@@ -70,6 +70,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
             }
             .to_owned(),
         ),
+        ("exposure", exposure(facts), "no unencrypted task network at a public address".to_owned()),
         (
             "tasks",
             facts.firewall.task_problems(),
@@ -231,10 +232,26 @@ fn ports(facts: &Facts) -> Vec<Problem> {
     let unreachable = facts.nodes.iter().filter_map(|(node, error)| {
         Some(level(
             format!("the node {node} cannot be reached: {}", error.as_ref()?),
-            "start the node, and allow that port in its firewall",
+            "start the node, and allow that port in its firewall. A machine at a remote site needs to reach only a public address",
         ))
     });
     taken.chain(unreachable).collect()
+}
+
+fn exposure(facts: &Facts) -> Vec<Problem> {
+    let problem = |address| {
+        warn(
+            format!(
+                "this machine has the public address {address}, and its tasks' traffic to other machines is not encrypted"
+            ),
+            crate::commands::network::ENCRYPT_COMMAND,
+        )
+    };
+    facts
+        .unencrypted_public_address
+        .map(problem)
+        .into_iter()
+        .collect()
 }
 
 fn firewall(facts: &Facts) -> Vec<Problem> {

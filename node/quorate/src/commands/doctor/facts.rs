@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_agent::{RuntimeChoice, TaskNetworkChoice};
-use tokio::net::TcpStream;
+
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -40,6 +40,8 @@ pub(super) struct Facts {
     /// The address of each node, with the error if connecting to it failed.
     pub(super) nodes: Vec<(String, Option<String>)>,
     pub(super) wants_task_network: bool,
+    /// The machine's address, if it is public and the task network is not encrypted.
+    pub(super) unencrypted_public_address: Option<std::net::Ipv4Addr>,
     pub(super) firewall: Firewall,
     /// The name and MTU of the default route's interface.
     pub(super) uplink: Option<(String, u64)>,
@@ -98,6 +100,7 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
         .map_err(|error| facts.settings_errors.push(Failure::from(error).to_string()))
         .unwrap_or_default();
     (facts.ignored_ecs_settings, facts.task_mtu) = (ignored, agent.task_mtu.map(u64::from));
+    facts.unencrypted_public_address = quorate_agent::unencrypted_public_address(&agent);
     facts.foreign_address = quorate_server::foreign_address(&node);
     facts.leftovers = Box::pin(quorate_agent::leftovers(&agent)).await;
     facts.leftovers.extend(node_without_settings(&node));
@@ -121,10 +124,9 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     )
     .await
     .map(|text| text.trim() == "yes");
-    for address in quorate_agent::first_nodes(&agent) {
-        let error = connect_error(&address).await;
-        facts.nodes.push((address, error));
-    }
+    let nodes = quorate_agent::first_nodes(&agent);
+    let errors = futures::future::join_all(nodes.iter().map(|it| connect_error(&agent, it))).await;
+    facts.nodes = nodes.into_iter().zip(errors).collect();
     let (links, routes) = (ip(&["link"]).await, ip(&["route", "show", "default"]).await);
     let mtu = |name: &str| links.iter().find(|link| link.ifname == name)?.mtu;
     let uplink = routes
@@ -147,8 +149,8 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
 }
 
 /// Why a TCP connection to the address fails, if it does.
-async fn connect_error(address: &str) -> Option<String> {
-    timeout(WAIT, TcpStream::connect(address))
+async fn connect_error(agent: &quorate_agent::Config, address: &str) -> Option<String> {
+    timeout(WAIT, quorate_agent::reach_node(agent, address))
         .await
         .map_or(Some("no answer".to_owned()), |result| {
             result.err().map(|error| error.to_string())

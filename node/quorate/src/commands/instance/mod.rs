@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::{Client, ClientError};
-use quorate_responses::{WithJson, ecs};
+use quorate_responses::{WithJson, admin, ecs};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +14,7 @@ use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::outline::outline;
-use crate::render::{Format, row, short, show_text, table};
+use crate::render::{Format, row, short, show_text, table, time};
 use crate::response::{Typed, list_all};
 
 /// ECS's limit for one UpdateContainerInstancesState.
@@ -29,7 +29,7 @@ type Instances = WithJson<ecs::DescribeContainerInstancesResponse>;
 /// The subcommands for container instances.
 #[derive(Debug, Subcommand)]
 pub(crate) enum InstanceCommand {
-    /// List the container instances of a cluster: connection, free CPU and memory, tasks
+    /// List the container instances of a cluster: connection, free CPU and memory, tasks and sites
     Ls {
         /// Name or ARN of the cluster
         #[arg(long, default_value = "default")]
@@ -109,7 +109,14 @@ pub(crate) async fn run(
     match command {
         InstanceCommand::Ls { cluster } => {
             let instances = describe_all(&client, &cluster).await?;
-            show_text(client_args.output, &instances, &instances_table(&instances))
+            // An older node or a limited key gives no summaries.
+            let summaries = client
+                .call_quorate("ListInstanceSummaries", json!({"cluster": cluster}))
+                .await;
+            let summaries: admin::InstanceSummaryList =
+                summaries.and_then(|it| it.typed()).unwrap_or_default();
+            let text = instances_table(&instances) + &sites_table(&summaries.instances);
+            show_text(client_args.output, &instances, &text)
         }
         InstanceCommand::Describe(which) => {
             let answer = describe(&client, &which).await?;
@@ -350,6 +357,31 @@ fn instances_table(answer: &Instances) -> String {
         "VERSION",
     ];
     table(&heads, answer.container_instances.iter().map(row))
+}
+
+/// The instances by site, with the revisions of their daemons. Empty if no instance has a site.
+fn sites_table(instances: &[admin::InstanceSummary]) -> String {
+    if instances.iter().all(|it| it.site.is_none()) {
+        return String::new();
+    }
+    let mut instances = Vec::from_iter(instances);
+    instances.sort_by_key(|it| (&it.site, &it.hostname));
+    let rows = instances.iter().map(|it| {
+        let connected = it
+            .disconnected_at
+            .map_or_else(|| "yes".to_owned(), |at| format!("not since {}", time(at)));
+        row![
+            it.site,
+            it.hostname,
+            it.instance_id,
+            connected,
+            it.daemons.join(",")
+        ]
+    });
+    format!(
+        "\n{}",
+        table(&["SITE", "HOST", "INSTANCE", "CONNECTED", "DAEMONS"], rows)
+    )
 }
 
 /// `free/all` of one resource.

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use quorate_client::Client;
+use quorate_resources::sites::ABSENT_EVENT;
 use quorate_responses::{WithJson, admin, ecs};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::commands::volume::jobs::note;
 use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::Typed;
@@ -45,6 +47,10 @@ pub(crate) async fn wait(
                     .pop();
                 let service = service.unwrap_or_default();
                 match deployment_state(&service, deployment) {
+                    DeploymentState::Stable if absent_machines(&service).is_some() => {
+                        note(absent_machines(&service).unwrap_or_default());
+                        return Ok(service);
+                    }
                     DeploymentState::Stable => match lacks_health(client, &service).await {
                         None => return Ok(service),
                         Some(how) => seen = how,
@@ -113,7 +119,8 @@ pub(super) fn deployment_state(
         service.running_count,
         service.pending_count,
     );
-    if listed.len() == 1 && rollout == "COMPLETED" && running == desired && pending == 0 {
+    let is_everywhere = listed.len() == 1 && running == desired && pending == 0;
+    if rollout == "COMPLETED" && (is_everywhere || absent_machines(service).is_some()) {
         return DeploymentState::Stable;
     }
     let newest = service
@@ -123,6 +130,19 @@ pub(super) fn deployment_state(
     DeploymentState::InProgress(format!(
         "{rollout}, {running} of {desired} tasks are running, {pending} are pending{newest}"
     ))
+}
+
+/// The event that names the disconnected machines which a daemon's current deployment has completed without.
+fn absent_machines(service: &ecs::Service) -> Option<&str> {
+    let text = format!(
+        "(deployment {}) {ABSENT_EVENT}",
+        service.deployments.first()?.id
+    );
+    service
+        .events
+        .iter()
+        .map(|it| it.message.as_str())
+        .find(|it| it.contains(&text))
 }
 
 /// Explains why `deployment` will not complete: it was rolled back, it failed, or a newer deployment replaced it.

@@ -143,6 +143,7 @@ const OPERATIONS: &[Operation] = &[
     row("PlanProject", "cluster/{cluster}", ExpensiveRead(|cx, input| typed::read(cx, input, crate::projects::plan))),
     row("ApplyProject", "cluster/{cluster}", handler!(write, crate::projects::apply)).since(StateVersion::PROJECTS),
     row("DescribeProjects", "cluster/{cluster}", handler!(read, crate::projects::describe)).point_in_time(),
+    row("ConfigureNetwork", "*", handler!(write, network::configure)).since(StateVersion::SITES),
     row("StartNetworkCheck", "*", handler!(write, network::start_check)).since(StateVersion::NETWORK),
     row("DescribeNetwork", "*", handler!(read, network::describe)).point_in_time(),
     row("ListEndpoints", "cluster/{cluster}", handler!(read, network::list_endpoints)).point_in_time(),

@@ -1,23 +1,25 @@
-//! The task network in Quorate's own operations: StartNetworkCheck, DescribeNetwork and ListEndpoints.
+//! The task network in Quorate's own operations: ConfigureNetwork, StartNetworkCheck, DescribeNetwork and ListEndpoints.
 //!
 //! A check is identified by a round number in the endpoint table. When an agent sees a new round, it probes its peers and reports
 //! the result in its heartbeat.
 
-use quorate_aws::exception::Exception;
-use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
+use quorate_aws::exception::Exception;
 use quorate_core::documents::Document;
 use quorate_core::ids::InstanceId;
 use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE, rows};
 use quorate_core::state::{Instance, Task};
+use quorate_core::table::RowKey;
 use quorate_core::{Command, State};
 use quorate_resources::NetworkCheck as Check;
+use quorate_resources::sites::NetworkConfiguration;
 use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::machines::instances;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_ecs::ecs::{clusters, services};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 const ID: &str = "cluster";
@@ -44,6 +46,38 @@ impl Resource for Report {
 pub(super) struct Scope {
     cluster: Option<String>,
     service: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct ConfigureRequest {
+    encrypted: Option<bool>,
+    public_addresses: Option<Vec<String>>,
+}
+
+/// Changes the members that the request has.
+pub(super) fn configure(
+    cx: &Context<'_>,
+    request: ConfigureRequest,
+    changes: &mut Changes,
+) -> Result<admin::NetworkSettings, Exception> {
+    let key = RowKey::new(NetworkConfiguration::KIND, NetworkConfiguration::ID);
+    let mut record = Record::try_at(cx.state, &key)?
+        .unwrap_or_else(|| Record::with_key(key, NetworkConfiguration::default()));
+    record.data.is_encrypted = request.encrypted.unwrap_or(record.data.is_encrypted);
+    if let Some(addresses) = request.public_addresses {
+        record.data.public_addresses = addresses;
+    }
+    record.data.check().map_err(Exception::invalid_parameter)?;
+    changes.put(&record);
+    Ok(settings(record.data))
+}
+
+fn settings(configuration: NetworkConfiguration) -> admin::NetworkSettings {
+    admin::NetworkSettings {
+        encrypted: configuration.is_encrypted,
+        public_addresses: configuration.public_addresses,
+    }
 }
 
 /// The round is a log index, so it also rises after the row has expired.
@@ -151,6 +185,7 @@ pub(super) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Network
         }
     });
     Ok(admin::Network {
+        settings: settings(cx.state.network_configuration()),
         instances: instances(cx.state)
             .map(|one| render_instance(cx, one))
             .collect(),
@@ -165,12 +200,17 @@ fn render_instance(cx: &Context<'_>, instance: &Instance) -> admin::NetworkInsta
         peers_probed: report.data.peers_probed,
         problems: current_problems(cx.state, &report).cloned().collect(),
     });
+    let peer = instance.wireguard_peer();
     admin::NetworkInstance {
         instance_id: id,
         cluster_name: instance.cluster.to_string(),
         hostname: instance.hostname.to_string(),
         address: instance.attribute(ADDRESS_ATTRIBUTE).map(str::to_owned),
         agent_connected: instance.connected,
+        site: Some(instance.site().to_owned()).filter(|it| !it.is_empty()),
+        has_wireguard: peer.public_key.is_some(),
+        public_endpoint: peer.public_endpoint,
+        is_relay: peer.is_relay,
         subnet: network.map(|one| one.subnet.to_string()),
         free_addresses: network.map(|one| one.free_count() as u64),
         problem: instance.attributes.get(PROBLEM_ATTRIBUTE).cloned(),

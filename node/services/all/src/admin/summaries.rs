@@ -1,9 +1,12 @@
 //! ListServiceSummaries and ListInstanceSummaries: one short row for each service or instance of a cluster that the caller may describe.
 
+use std::collections::BTreeSet;
+
 use quorate_aws::exception::Exception;
+use quorate_core::documents::Scheduling;
 use quorate_core::placement::ZONE;
 use quorate_core::state::health::is_healthy;
-use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, Topic};
+use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, TaskStatus, Topic};
 use quorate_responses::admin;
 use quorate_services_base::access;
 use quorate_services_base::context::Context;
@@ -90,12 +93,21 @@ pub(super) fn instances(
 }
 
 fn instance(cx: &Context<'_>, one: &Instance) -> admin::InstanceSummary {
+    let daemons = cx.state.live_tasks_on(&one.id).filter(|task| {
+        let service = task.service_key().and_then(|key| cx.state.service(&key));
+        task.last == TaskStatus::Running
+            && service.is_some_and(|it| it.spec.scheduling == Scheduling::Daemon)
+    });
+    let daemons = BTreeSet::from_iter(daemons.map(|task| task.definition.to_string()));
     admin::InstanceSummary {
         instance_id: one.id.to_string(),
         hostname: one.hostname.to_string(),
         zone: one.attribute(ZONE).map(str::to_owned),
         status: one.status.as_str().to_owned(),
         agent_connected: one.connected,
+        site: Some(one.site().to_owned()).filter(|it| !it.is_empty()),
+        disconnected_at: (!one.connected).then(|| one.connection_changed_at.as_epoch_seconds()),
+        daemons: daemons.into_iter().collect(),
         runtime_error: one
             .runtime_outage
             .as_ref()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::MassSilence;
 use quorate_core::balancing::INGRESS_ATTRIBUTE;
+use quorate_core::network::PROBLEM_ATTRIBUTE;
 use quorate_core::state::{Instance, InstanceStatus, VolumeBlock};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::Record;
@@ -113,6 +114,16 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
         Condition::problem("Runtime down", &*outage.error)
     } else if let Some(impairment) = instance.impairment(cx.now) {
         Condition::problem("Impaired", impairment.cause)
+    } else if instance.enabled_network().is_none() && cx.state.encrypts_network() {
+        let why = instance
+            .attribute(PROBLEM_ATTRIBUTE)
+            .unwrap_or("its agent does not support it");
+        Condition::problem(
+            "Isolated",
+            format!(
+                "It is not on the encrypted task network, so its tasks get no traffic from load balancers or DNS names: {why}"
+            ),
+        )
     } else if is_unreachable(cx, instance) {
         Condition::problem(
             "Unreachable",

@@ -54,6 +54,7 @@ const fn with_parts<T: Resource, Part: DeserializeOwned>() -> RowType {
 /// Every kind whose rows have content. The tests of the API check that none is missing.
 const TYPES: &[RowType] = &[
     of::<NetworkCheck>(),
+    of::<quorate_resources::sites::NetworkConfiguration>(),
     of::<acm::rows::Certificate>(),
     of::<admin::network::Report>(),
     of::<automation::runs::RunningTask>(),

@@ -111,7 +111,8 @@ fn failure(
         let cause = cx
             .state
             .last_failed_task(key, deployment.id)
-            .map(describe_failure);
+            .map(describe_failure)
+            .or_else(|| Some(format!(" {}", cx.state.pull_failure(key, deployment.id)?)));
         Some(Condition::problem(
             status,
             format!("{what}{}", cause.unwrap_or_default()),

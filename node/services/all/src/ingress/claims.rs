@@ -16,9 +16,8 @@ use quorate_core::{Millis, State, StateVersion};
 use quorate_resources::elbv2::{Listener, Rule, forwarded};
 use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::{Context, Intent};
-use quorate_services_base::image_rows;
 use quorate_services_base::records::{Changes, Record, Resource};
-use quorate_services_base::{notification_settings, ownership};
+use quorate_services_base::{image_rows, notification_settings, ownership};
 use quorate_services_images::ecr::names::is_known_host;
 use quorate_services_network::elbv2::{self, settings::Settings};
 use serde::{Deserialize, Serialize};
@@ -223,7 +222,7 @@ fn foreign_patterns(state: &State, route: &Route<'_>) -> Vec<String> {
 
 /// Whether the host name is generated, or is a name of the API or the registry.
 fn is_reserved(cx: &Context<'_>, host: &str) -> bool {
-    let registry = image_rows::Settings::record(cx.state).data;
+    let registry = image_rows::settings(cx.state).data;
     let mut domains = Balancer::list(cx.state, "")
         .map(|it| it.data.dns_name)
         .chain([Settings::of(cx.state).domain().to_owned()]);

@@ -126,6 +126,11 @@ fn short_name(project: &Project, family: &str) -> String {
         .to_owned()
 }
 
+fn restarts_with(service: &Service) -> Vec<String> {
+    let restarting = service.depends_on.iter().filter(|it| it.restarts);
+    restarting.map(|it| it.name.clone()).collect()
+}
+
 /// `is_listed` says whether the newest specification has the service.
 fn service(
     cx: &Context<'_>,
@@ -183,9 +188,8 @@ fn service(
         .attachments
         .get(&service.family)
         .filter(|_| service.has_own_address());
-    let restarting = service.depends_on.iter().filter(|it| it.restarts);
     ServiceState {
-        restarts_with: restarting.map(|it| it.name.clone()).collect(),
+        restarts_with: restarts_with(service),
         name: service.name.clone(),
         family: service.family.clone(),
         is_job: service.is_job(),

@@ -2,18 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_responses::project::{Origin, Specification};
+use quorate_responses::project::{Action, Origin, Specification};
 
 use super::merge::members;
 use super::mounts;
 use super::row::{History, Project};
 
-/// The checkout whose `env_file` set the variable at `path`, which is a member of a task definition.
-pub(super) fn origin_of<'a>(
-    project: &'a Project,
-    history: &'a History,
+/// Names the `env_file` that set the variable at `path`, which is a member of a task definition. Returns `None` if the variable has
+/// another source, or if the checkout `own` set it.
+pub(super) fn foreign_source(
+    project: &Project,
+    history: &History,
+    own: &Origin,
     path: &[String],
-) -> Option<&'a Origin> {
+) -> Option<String> {
     let [_, container, _, key] = path else {
         return None;
     };
@@ -25,19 +27,25 @@ pub(super) fn origin_of<'a>(
         .iter()
         .find(|it| has_key(&it.env_file_keys))
     {
-        return Some(&checkout.origin);
+        let origin = &checkout.origin;
+        return (!origin.is_same_checkout(own)).then(|| format!("an env_file in {origin}"));
     }
-    // A rollback brings back a variable that its checkout has removed.
+    // A rollback brings back a variable that was removed. No checkout owns that variable.
     let sets_it = |it: &&Specification| {
         it.services
             .iter()
             .any(|it| members(&it.definition).contains_key(path))
     };
-    history
-        .values()
-        .rfind(sets_it)
-        .filter(|it| has_key(&it.env_file_keys))
-        .map(|it| &it.origin)
+    let was_rolled_back = project
+        .versions
+        .iter()
+        .any(|it| it.action == Action::Rollback);
+    (was_rolled_back
+        && history
+            .values()
+            .filter(sets_it)
+            .any(|it| has_key(&it.env_file_keys)))
+    .then(|| "the env_file of a version that a rollback restored".to_owned())
 }
 
 /// Assigns the new keys of the deployed services to the newest checkout, and forgets the keys that those services have lost.

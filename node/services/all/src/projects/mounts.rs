@@ -188,7 +188,10 @@ pub(super) fn hidden(
         .iter()
         .find(|it| (&it.container, &it.path, &it.source) == (container, path, source));
     let (path, advice) = match same {
-        None => (path, "Restore the mount as it was"),
+        None => (
+            path,
+            "Restore the mount as it was. If the removal is intended, add --accept-risks",
+        ),
         Some(it) if it.sub_path != old.sub_path => (
             path,
             "Restore the mount's subpath. If the mount is a single file, create an empty file at its local path",

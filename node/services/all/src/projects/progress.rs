@@ -130,6 +130,16 @@ fn failure(cx: &Context<'_>, service: &state::Service, member: &Member) -> Optio
     let stopped =
         tasks(cx, service, id).filter(|it| it.stopped_at.is_some_and(|at| at >= member.began_at));
     let first = stopped.min_by_key(|it| it.assigned_index);
+    if let Some(why) = cx
+        .state
+        .pull_failure(&service.key, id)
+        .filter(|_| first.is_none())
+    {
+        return Some(Progress::failed(
+            &format!("the deployment of {definition} cannot start. {why}"),
+            None,
+        ));
+    }
     if primary.id != id
         && cx
             .state

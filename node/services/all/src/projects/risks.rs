@@ -265,11 +265,15 @@ impl Pass<'_> {
             if !old.is_empty() && (new == Some("") || new.is_none() && lacks_files)
                 || may_be_partial && new.unwrap_or_default().len() < old.len()
             {
-                risks.push(format!("services.{}: the running service has a value here, which would be blanked. Set the variable, or bring the .env file that has it.", merge::name(path)));
+                risks.push(format!("services.{}: the running service has a value here, which would be blanked. Set the variable, or bring the .env file or the env_file that has it.", merge::name(path)));
             } else if !old.is_empty() && new.is_none() {
-                let other = env_files::origin_of(&self.project, self.history, path)
-                    .filter(|it| !it.is_same_checkout(&self.specification.origin));
-                risks.extend(other.map(|origin| format!("services.{}: the running service has this value from an env_file in {origin}, and this checkout would remove it. Add the variable to this checkout's env_file. If the removal is intended, add --accept-risks.", merge::name(path))));
+                let other = env_files::foreign_source(
+                    &self.project,
+                    self.history,
+                    &self.specification.origin,
+                    path,
+                );
+                risks.extend(other.map(|source| format!("services.{}: the running service has this value from {source}, and this checkout would remove it. Add the variable to this checkout's env_file. If the removal is intended, add --accept-risks.", merge::name(path))));
             }
         }
         let data_directory = |it: &Value| {
@@ -344,7 +348,7 @@ impl Pass<'_> {
         let mut risks = Vec::from_iter(lost.map(|(name, _)| format!("${name}: the variable had a value in the last `up`, from {}, and has none now. Set the variable, or bring the .env file that has it.", last.origin)));
         let files = Vec::from_iter(files.into_iter().filter(|it| *it != ".env"));
         if !files.is_empty() {
-            risks.push(format!("{}: the last `up`, from {}, also read this, so the services would lose the settings in it. Bring the same files, and name them in the same way.", files.join(", "), last.origin));
+            risks.push(format!("{}: read by the last `up`, from {}, and not by this one, so the services would lose those settings. Bring the same files, and name them in the same way. If that is intended, add --accept-risks.", files.join(", "), last.origin));
         }
         risks
     }

@@ -202,6 +202,7 @@ impl Draft {
             .filter(|it| is_forced(it) || self.record.data.work.restarts.contains(it))
             .collect();
         let was_applying = self.record.data.is_applying();
+        let previous = self.record.data.versions.first().cloned();
         let is_repeated = self.add(version, specification);
         let is_in_progress = is_repeated && was_applying;
         self.record.data.work = Work {
@@ -239,6 +240,9 @@ impl Draft {
             new_volumes,
         };
         let project = &mut self.record.data;
+        if is_repeated && plan.changes.is_empty() && project.work.restarts.is_empty() {
+            keep_submitter(&mut project.versions[0], previous);
+        }
         if submission.action == Action::Up {
             record_checkout(cx, project, pass.specification);
             pass.project.checkouts.clone_from(&project.checkouts);
@@ -399,6 +403,14 @@ impl Draft {
         if let Some((number, specification)) = self.history.last_key_value() {
             changes.put_part(&self.record, &number.to_string(), specification);
         }
+    }
+}
+
+/// A repetition that changes nothing does not take the credit for an applied version.
+fn keep_submitter(version: &mut Version, previous: Option<Version>) {
+    if let Some(it) = previous.filter(|it| it.status == Status::Applied) {
+        (version.origin, version.submitted_by, version.submitted_at) =
+            (it.origin, it.submitted_by, it.submitted_at);
     }
 }
 

@@ -4,7 +4,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::state::InstanceStatus;
 use quorate_core::table::RowKey;
-use quorate_core::{IdGenerator, State};
+use quorate_core::{IdGenerator, Millis, State};
 use quorate_pki::{JoinToken, MachineRole};
 use quorate_services_base::context::Context;
 use quorate_services_base::entropy;
@@ -34,6 +34,9 @@ pub struct Machine {
     /// Its token did not allow the attribute `quorate.ingress`.
     #[serde(default)]
     pub is_ingress_denied: bool,
+    /// The site that its token named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
 }
 
 impl Resource for Machine {
@@ -45,6 +48,14 @@ impl Machine {
     #[must_use]
     pub fn find(state: &State, fingerprint: &str) -> Option<Self> {
         Record::get(state, fingerprint).map(|record| record.data)
+    }
+
+    /// Whether `token` can still be used, and names another site than the machine has.
+    #[must_use]
+    pub fn changes_site_with(&self, state: &State, token: &JoinToken, now: Millis) -> bool {
+        tokens::find(state, &token.id).is_ok_and(|it| {
+            it.data.site.is_some() && it.data.site != self.site && it.data.is_usable(now)
+        })
     }
 
     /// Whether the key is revoked: its instance was deregistered, or its token was revoked before the first registration.
@@ -99,6 +110,7 @@ pub fn use_token(
         && request.role == "agent"
         && machine.cluster.as_str() == cluster
         && !machine.is_revoked(cx.state)
+        && !machine.changes_site_with(cx.state, &text, cx.now)
     {
         return Ok(json!({}));
     }
@@ -142,7 +154,17 @@ fn enroll_agent(
     let known = Record::<Machine>::get(cx.state, &request.key);
     match known.as_ref().map(|known| &known.data) {
         Some(machine) if !machine.is_revoked(cx.state) => {
-            return check_cluster(&machine.cluster, &cluster).map(|()| json!({}));
+            check_cluster(&machine.cluster, &cluster)?;
+            token.data.consume(cx)?;
+            let moved = Machine {
+                site: token.data.site.clone(),
+                ..machine.clone()
+            };
+            known
+                .into_iter()
+                .for_each(|it| changes.put(&it.replaced(moved.clone())));
+            changes.put(&token);
+            return Ok(json!({}));
         }
         // Otherwise an agent with the token in its settings would undo its own removal.
         Some(machine) if machine.token == token.id() && Settings::of(cx.state).is_closed => {
@@ -162,6 +184,7 @@ fn enroll_agent(
         cluster,
         token: token.id().to_owned(),
         is_ingress_denied: token.data.is_ingress_denied,
+        site: token.data.site.clone(),
     };
     changes.put(&match known {
         Some(known) => known.replaced(machine),

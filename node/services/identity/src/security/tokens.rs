@@ -6,11 +6,11 @@ use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::time::timestamp;
 use quorate_core::ids::{ClusterName, InstanceId};
-use quorate_core::{Millis, State};
+use quorate_core::{Millis, State, StateVersion};
 use quorate_pki::{JoinToken, MachineRole};
+use quorate_resources::sites::check_site_name;
 use quorate_responses::admin;
-use quorate_services_base::access::to_mark_ingress;
-use quorate_services_base::access::{self, KeyStamp};
+use quorate_services_base::access::{self, KeyStamp, to_mark_ingress};
 use quorate_services_base::context::{Context, Outcome, json_body};
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::records::{Changes, Record, Resource};
@@ -53,6 +53,9 @@ pub struct Token {
     /// Its agents cannot make themselves ingress instances.
     #[serde(default)]
     pub(super) is_ingress_denied: bool,
+    /// The site of the agents that join with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) site: Option<String>,
     /// The fingerprint of the key that its secret derives from; `None` for the first key.
     #[serde(default)]
     key: Option<String>,
@@ -71,6 +74,7 @@ pub struct CreateRequest {
     ttl_seconds: Option<u64>,
     uses: Option<u32>,
     ingress: Option<bool>,
+    site: Option<String>,
 }
 
 pub fn create(
@@ -128,12 +132,27 @@ pub fn create(
         }
         (_, None) => false,
     };
+    if let Some(site) = &request.site {
+        check_site(cx, site, cluster.is_some())?;
+    }
     let mut token = new(cx, cluster, cx.caller.arn.clone(), ttl_s * 1000);
+    token.data.site = request.site;
     token.data.author = KeyStamp::of(cx.state, &cx.caller.access_key_id);
     token.data.is_ingress_denied = !may_mark_ingress;
     (token.data.replaces, token.data.uses) = (request.replaces, uses);
     changes.put(&token);
     Ok(shown(cx, &token))
+}
+
+fn check_site(cx: &Context<'_>, site: &str, is_for_agents: bool) -> Result<(), Exception> {
+    if !is_for_agents {
+        return Err(Exception::invalid_parameter(
+            "site can be set only on a token for agents.",
+        ));
+    }
+    quorate_core::version::admit(cx.state, StateVersion::SITES)
+        .map_err(|why| Exception::client(format!("A token cannot name a site yet: {why}.")))?;
+    check_site_name(site).map_err(Exception::invalid_parameter)
 }
 
 /// A token with one use.
@@ -156,6 +175,7 @@ fn new(
         instance: None,
         author: None,
         is_ingress_denied: false,
+        site: None,
         key: Some(cx.keychain.current_fingerprint()),
     };
     let mut token = Record::new(&hex::encode(entropy::bytes::<8>()), data);
@@ -210,10 +230,14 @@ pub fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> 
 /// The token's text, which a machine presents to join.
 pub fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
     let token = find(cx.state, id)?;
-    let addresses = cx
-        .state
-        .present_nodes()
-        .map(|record| record.peer_address.clone());
+    let addresses = match token.data.cluster {
+        Some(_) => cx.state.addresses_for_agents(),
+        None => cx
+            .state
+            .present_nodes()
+            .map(|record| record.peer_address.clone())
+            .collect(),
+    };
     let text = JoinToken {
         role: token
             .data
@@ -230,7 +254,7 @@ pub fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
             .to_owned(),
         expires_at_s: token.data.expires_at.0 / 1000,
         uses: token.data.uses,
-        addresses: addresses.collect(),
+        addresses,
     };
     Ok(text.to_string())
 }
@@ -313,6 +337,10 @@ impl Token {
         }
     }
 
+    pub(super) fn is_usable(&self, now: Millis) -> bool {
+        !self.is_revoked && self.used < self.uses && now < self.expires_at
+    }
+
     /// Whether the token derives from the current key. Anyone who had the key file before a rotation can compute the older tokens.
     fn is_of_current_key(&self, cx: &Context<'_>) -> bool {
         self.key.as_deref().unwrap_or(cx.keychain.fingerprint())
@@ -354,6 +382,7 @@ fn shown(cx: &Context<'_>, token: &Record<Token>) -> admin::JoinToken {
         .to_owned(),
         cluster: data.cluster.as_ref().map(ToString::to_string),
         replaces: data.replaces,
+        site: data.site.clone(),
         ingress: data.cluster.is_some() && !data.is_ingress_denied,
         status: data.status(cx).to_owned(),
         uses: data.uses,

@@ -196,7 +196,7 @@ pub(super) fn role_name<'a>(cx: &Context<'_>, arn: &'a str) -> Result<&'a str, E
     let ours = arn::global(cx.arn_scope, "iam", "role/");
     let is_alias = |account: &str| {
         cx.operation == "AssumeRoleWithWebIdentity"
-            && quorate_services_base::image_rows::Settings::record(cx.state)
+            && quorate_services_base::image_rows::settings(cx.state)
                 .data
                 .aliases
                 .contains(account)

@@ -8,7 +8,7 @@ use quorate_core::{ArnScope, State};
 use quorate_services_base::records::Record;
 use regex::Regex;
 
-use super::rows::{Repository, Settings};
+use super::rows::{self, Repository, Settings};
 
 /// The maximum number of aliases in the registry's settings.
 pub const ALIASES_MAX: usize = 100;
@@ -67,13 +67,8 @@ fn is_own_host(state: &State, settings: &Settings, host: &str) -> bool {
 /// Whether task definitions can name this registry by `host`.
 #[must_use]
 pub fn is_known_host(state: &State, arn_scope: &ArnScope, host: &str) -> bool {
-    let settings = Settings::record(state).data;
-    let account = host
-        .strip_suffix(".amazonaws.com")
-        .and_then(|rest| rest.split_once(".dkr.ecr."));
-    let is_our_account =
-        account.is_some_and(|(id, _)| id == arn_scope.account || settings.aliases.contains(id));
-    is_our_account || settings.aliases.contains(host) || is_own_host(state, &settings, host)
+    let settings = rows::settings(state).data;
+    settings.has_host(host, &arn_scope.account) || is_own_host(state, &settings, host)
 }
 
 /// An image that names its registry.
@@ -103,7 +98,7 @@ impl<'a> ImageName<'a> {
     pub fn in_registry(state: &State, arn_scope: &ArnScope, image: &'a str) -> Option<Self> {
         let name = Self::parse(image).filter(|name| is_known_host(state, arn_scope, name.host))?;
         let is_only_here = name.host.starts_with("000000000000.")
-            || is_own_host(state, &Settings::record(state).data, name.host);
+            || is_own_host(state, &rows::settings(state).data, name.host);
         (is_only_here || Record::<Repository>::get(state, name.repository).is_some())
             .then_some(name)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
 use quorate_resources::blobs::{Blob, Digest};
+use quorate_resources::images::Platforms;
 use quorate_services_base::blobs;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Resource};
@@ -19,6 +20,8 @@ const UPLOAD_KEPT_MS: u64 = 24 * 3_600_000;
 /// ECR's quotas, for a repository and for an image.
 const IMAGES_MAX: usize = 100_000;
 const TAGS_MAX: usize = 1000;
+/// Keeps an image's row small. OCI names fewer architectures.
+const ARCHITECTURES_MAX: usize = 32;
 
 /// A record with this content, which replaces any existing row.
 fn upsert<T: Resource>(
@@ -83,15 +86,17 @@ impl Push {
                 size: self.bytes.len() as u64,
                 ..Blob::default()
             },
+            None,
             &mut Changes::default(),
         )
     }
 
-    /// Records the image. `stored` is the blob of the manifest itself.
+    /// Records the image. `stored` is the blob of the manifest itself. `architecture` comes from the image's configuration.
     pub fn record(
         &self,
         cx: &Context<'_>,
         stored: &Blob,
+        architecture: Option<&str>,
         changes: &mut Changes,
     ) -> Result<(), Exception> {
         let (name, digest) = (&self.repository, self.digest.as_str());
@@ -120,6 +125,7 @@ impl Push {
             manifest_bytes: stored.size,
             bytes,
             retagged_at: known.as_ref().map(|_| cx.now),
+            platforms: self.platforms(cx, architecture),
             // As in ECR, adding a tag does not change the push time.
             pushed_at: known
                 .filter(|_| self.tag.is_some())
@@ -145,6 +151,21 @@ impl Push {
         }
         changes.put(&image);
         add_layer(cx, name, &self.digest, Some(stored), changes)
+    }
+
+    /// The platforms of an image, or those of all images of an index. `None` if any is unknown.
+    fn platforms(&self, cx: &Context<'_>, architecture: Option<&str>) -> Option<Platforms> {
+        let mut architectures = BTreeSet::from_iter(architecture.map(str::to_owned));
+        for child in self.manifest.manifests.iter().flatten() {
+            let image = rows::get::<Image>(cx.state, &self.repository, child.digest.as_str())?;
+            architectures.extend(image.data.platforms?.architectures);
+        }
+        (1..=ARCHITECTURES_MAX)
+            .contains(&architectures.len())
+            .then(|| Platforms {
+                architectures,
+                registry_id: cx.arn_scope.account.clone(),
+            })
     }
 
     /// The rows that the manifest needs, and the image's size.

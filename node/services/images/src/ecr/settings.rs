@@ -57,7 +57,7 @@ pub(super) fn describe(
 ) -> Result<DescribeRegistryResponse, Exception> {
     Ok(DescribeRegistryResponse {
         registry_id: Some(cx.arn_scope.account.clone()),
-        replication_configuration: Some(Settings::record(cx.state).data.replication),
+        replication_configuration: Some(rows::settings(cx.state).data.replication),
     })
 }
 
@@ -71,7 +71,7 @@ pub(super) fn put_replication(
         &request.replication_configuration,
         RULES_BYTES_MAX,
     )?;
-    let mut record = Settings::record(cx.state);
+    let mut record = rows::settings(cx.state);
     record.data.replication = request.replication_configuration;
     changes.put(&record);
     Ok(PutReplicationConfigurationResponse {
@@ -92,7 +92,7 @@ pub(super) fn get_scanning(
 ) -> Result<GetRegistryScanningConfigurationResponse, Exception> {
     Ok(GetRegistryScanningConfigurationResponse {
         registry_id: Some(cx.arn_scope.account.clone()),
-        scanning_configuration: with_type(Settings::record(cx.state).data.scanning),
+        scanning_configuration: with_type(rows::settings(cx.state).data.scanning),
     })
 }
 
@@ -102,7 +102,7 @@ pub(super) fn put_scanning(
     changes: &mut Changes,
 ) -> Result<PutRegistryScanningConfigurationResponse, Exception> {
     check_size("rules", &request, RULES_BYTES_MAX)?;
-    let mut record = Settings::record(cx.state);
+    let mut record = rows::settings(cx.state);
     record.data.scanning = request;
     changes.put(&record);
     Ok(PutRegistryScanningConfigurationResponse {
@@ -125,7 +125,7 @@ pub fn configure(
     request: ConfigureRequest,
     changes: &mut Changes,
 ) -> Result<admin::ImageStore, Exception> {
-    let mut record = Settings::record(cx.state);
+    let mut record = rows::settings(cx.state);
     let is_account =
         |text: &str| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
     let mut hosts = request
@@ -167,7 +167,7 @@ pub fn configure(
 
 /// Handles DescribeImageStore.
 pub fn describe_store(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::ImageStore, Exception> {
-    Ok(store(cx, Settings::record(cx.state).data))
+    Ok(store(cx, rows::settings(cx.state).data))
 }
 
 pub fn store(cx: &Context<'_>, settings: Settings) -> admin::ImageStore {

@@ -12,6 +12,7 @@ pub mod off_site;
 pub mod operations;
 pub mod ownership;
 pub mod policy;
+pub mod pulls;
 pub mod repository;
 pub mod retention;
 pub mod rows;

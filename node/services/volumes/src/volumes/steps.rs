@@ -44,7 +44,8 @@ pub fn exchange(
         let Some(job) = Record::<Job>::get(state, &step.id()[prefix.len()..]) else {
             continue;
         };
-        exchange.expects_step = true;
+        // Frequent heartbeats would slow down the pull with which a job begins.
+        exchange.expects_step |= job.data.phase() != Some(Phase::Pending);
         if step.data.number != job.data.at || step.data.result.is_some() {
             continue;
         }

@@ -1,6 +1,8 @@
 //! A registered agent's session. The node first sends the full set of assignments, and then only changes. It commits the agent's
 //! reports to the Raft log, and then acknowledges them.
 
+mod heartbeat;
+
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -8,8 +10,8 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use quorate_api::admin::record_network_check;
-use quorate_api::fleet::hooks;
+
+use quorate_resources::sites::METERED_ATTRIBUTE;
 
 use quorate_core::ids::TaskId;
 use quorate_core::network::PROBLEM_ATTRIBUTE;
@@ -62,6 +64,8 @@ pub(super) enum EndReason {
         "the cluster has reached the state version that this agent was waiting for, so the agent registers again"
     )]
     VersionReached,
+    #[error("the task network was encrypted, so the agent registers again")]
+    Encrypted,
     #[error("a report could not be committed: {0}")]
     Uncommitted(ProposeError),
     #[error("too many reports wait to be committed")]
@@ -136,7 +140,9 @@ impl Session {
         let (dispatcher, outbox) = (Arc::clone(&self.dispatcher), self.outbox.clone());
         let mut shutdown = pin!(dispatcher.stop.cancelled());
         let mut closed = pin!(outbox.closed());
-        let mut silence = pin!(sleep_until(self.last_seen_at + self.silence()));
+        let mut silence = pin!(sleep_until(
+            self.next_check(self.last_seen_at + self.silence())
+        ));
         loop {
             tokio::select! {
                 () = &mut shutdown => return Err(EndReason::ShuttingDown),
@@ -163,6 +169,9 @@ impl Session {
         self.nodes = nodes(&state);
         self.heartbeat = self.dispatcher.heartbeat.update(&state);
         let instance = state.instance(&self.me.instance);
+        if instance.is_some_and(|one| one.attributes.contains_key(METERED_ATTRIBUTE)) {
+            self.heartbeat = heartbeats::METERED;
+        }
         let network = instance.and_then(|one| one.network.as_ref());
         let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);
         let welcome = Welcome {
@@ -245,13 +254,22 @@ impl Session {
             check_current(session_status(&state, self.me.instance, self.me.session))?;
             self.send_challenges(&state).await?;
         }
-        if (pending_changes.everything || pending_changes.nodes) && nodes(&state) != self.nodes {
-            self.nodes = nodes(&state);
-            self.send(self.nodes.clone()).await?;
+        if pending_changes.everything || pending_changes.nodes {
+            self.send_nodes(&state).await?;
         }
         self.delayed_stops
             .take_from(&state, &mut pending_changes.tasks);
         self.send_tasks(&state, &pending_changes.tasks).await
+    }
+
+    /// Sends the nodes' addresses if they have changed.
+    async fn send_nodes(&mut self, state: &State) -> Result<(), EndReason> {
+        let current = nodes(state);
+        if current == self.nodes {
+            return Ok(());
+        }
+        self.nodes = current.clone();
+        self.send(current).await
     }
 
     /// Sends the open challenges of rival agents. Each attempt of a rival changes the instance, so a challenge is repeated until
@@ -327,12 +345,24 @@ impl Session {
             return Err(EndReason::Silent);
         }
         if now < due {
-            return Ok(due);
+            if self.heartbeat == heartbeats::METERED && now < self.last_seen_at + self.heartbeat {
+                self.dispatcher.consensus.hear(&self.me.instance);
+            }
+            return Ok(self.next_check(due));
         }
         if last > now + self.heartbeat {
             self.dispatcher.consensus.hear(&self.me.instance);
         }
         Ok(last.min(now + SILENCE))
+    }
+
+    /// When to check an agent whose silence is `due`. The leader expects more signs of life than a metered line sends, so the node
+    /// reports such an agent as alive between its heartbeats.
+    fn next_check(&self, due: Instant) -> Instant {
+        match self.heartbeat {
+            heartbeats::METERED => due.min(Instant::now() + heartbeats::SHORTEST),
+            _ => due,
+        }
     }
 
     /// The cluster's time for the agent to store. It is zero for an agent that does not store it.
@@ -356,98 +386,6 @@ impl Session {
     fn note_sign_of_life(&mut self) {
         self.last_seen_at = Instant::now();
         self.dispatcher.consensus.hear(&self.me.instance);
-    }
-
-    /// Records what the heartbeat reports, and answers it.
-    async fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), EndReason> {
-        let state = self.dispatcher.consensus.state();
-        let (id, me) = (self.me.instance, (self.me.instance, self.me.session));
-        self.me.round_trip_ms = heartbeat.round_trip_ms;
-        self.record(claims::defence(&state, me, &heartbeat.challenges));
-        self.record(machine::runtime_health(
-            &state,
-            me,
-            &heartbeat.runtime_error,
-        ));
-        let health = heartbeat.machine.as_ref();
-        if let Some(check) = heartbeat.check {
-            let problem = health.map(|it| it.problem.clone());
-            self.record_check(&state, check, problem);
-        }
-        self.record(
-            heartbeat
-                .proxy
-                .and_then(|status| super::balancing::report(&state, me, status)),
-        );
-        let now = self.dispatcher.consensus.clock().wall();
-        let (hook, result) = hooks::exchange(&state, id, heartbeat.hook_report, now);
-        self.record(result);
-        let jobs = quorate_api::volumes::steps::exchange(
-            &state,
-            &self.dispatcher.keychain,
-            id,
-            &heartbeat.volume_step_reports,
-            now,
-        );
-        self.record(jobs.command);
-        self.record(health.and_then(|health| machine::machine_health(&state, me, health)));
-        self.record(
-            heartbeat
-                .volumes
-                .and_then(|report| machine::volumes(&state, me, &report)),
-        );
-        if self
-            .me
-            .awaited_version
-            .is_some_and(|it| state.version() >= it)
-        {
-            return Err(EndReason::VersionReached);
-        }
-        metrics::counter!("quorate_agent_heartbeats_total").increment(1);
-        if self.reports.acknowledged < self.reports.committed {
-            self.acknowledge().await?;
-        }
-        let reply = self.slow_down();
-        self.send(Heartbeat {
-            sent_ms: heartbeat.sent_ms,
-            cluster_time_ms: self.cluster_time_ms(),
-            hook,
-            volume_orders: machine::volume_orders(&state, id),
-            volume_steps: jobs.steps,
-            expects_volume_step: jobs.expects_step,
-            ..reply
-        })
-        .await
-    }
-
-    /// Records a network check, together with the machine's own `problem` and the probes that were not reached.
-    fn record_check(
-        &mut self,
-        state: &State,
-        mut check: quorate_proto::agent::NetworkCheck,
-        problem: Option<String>,
-    ) {
-        check.problems.extend(problem.filter(|it| !it.is_empty()));
-        check
-            .problems
-            .extend(machine::unreached_probes(state, &check));
-        self.record(record_network_check(
-            state,
-            self.me.instance,
-            check.round,
-            check.peers_probed,
-            &check.problems,
-        ));
-    }
-
-    /// One command of a heartbeat is in flight at a time. A skipped report is repeated with the next heartbeat.
-    fn record(&mut self, command: Option<Command>) {
-        if let Some(command) = command.filter(|_| self.health_update.is_terminated()) {
-            self.health_update = commit(Arc::clone(&self.dispatcher), vec![item(command)])
-                .map(drop)
-                .boxed()
-                .fuse();
-        }
     }
 
     async fn handle_request(&mut self, request: Request) -> Result<(), EndReason> {

@@ -1,0 +1,52 @@
+//! Records the pulls that precede the stop of a task. A failed pull counts as a failed task of its deployment.
+
+use super::Applier;
+use crate::command::{NewEvent, PullReport, Rejection, Reply};
+use crate::state::SuccessorPull;
+
+impl Applier<'_> {
+    pub(super) fn report_pull(&mut self, report: &PullReport) -> Result<Reply, Rejection> {
+        self.instance_in_session(report.instance, report.session)?;
+        let is_awaited = |task: &&crate::state::Task| {
+            let earlier = task.pull_of(report.deployment, report.instance);
+            task.holds_resources() && earlier.map_or(0, |it| it.attempts) == report.attempt
+        };
+        let Some(mut task) = self.state.task(&report.task).filter(is_awaited).cloned() else {
+            return Ok(Reply::Done);
+        };
+        task.successor_pull = Some(Box::new(SuccessorPull {
+            deployment: report.deployment,
+            instance: report.instance,
+            attempts: report.attempt.saturating_add(1),
+            ended_at: self.now,
+            error: report.error.clone(),
+        }));
+        // A pull on another instance belongs to a volume move, which fails by itself.
+        if let Some(error) = report
+            .error
+            .as_ref()
+            .filter(|_| report.instance == task.instance)
+            && let Some(mut service) = self.service_of(&task)
+        {
+            self.add_failure(&mut service, report.deployment);
+            if report.attempt == 0 {
+                let message = format!(
+                    "(service {}) was unable to pull the new image on (container-instance {}), so (task {}) keeps running: {error}",
+                    service.key.name, task.instance, task.id
+                );
+                self.record_event(
+                    &mut service,
+                    &NewEvent {
+                        topic: None,
+                        of: None,
+                        message,
+                    },
+                );
+            }
+            self.put_service(service);
+        }
+        self.state.put_task(task);
+        self.mark_due(&report.task);
+        Ok(Reply::Done)
+    }
+}
