@@ -1,8 +1,10 @@
-//! Converts `Cidr` to and from a type that is always valid.
+//! Converts the addresses in messages to and from types that are always valid.
+
+use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use crate::agent::Cidr;
+use crate::agent::{Cidr, Host};
 
 impl From<Ipv4Net> for Cidr {
     fn from(net: Ipv4Net) -> Self {
@@ -19,5 +21,16 @@ impl Cidr {
         Ipv4Net::new(self.address.into(), self.prefix.try_into().ok()?)
             .ok()
             .map(|net| net.trunc())
+    }
+}
+
+impl Host {
+    /// The machine's address outside the task network.
+    #[must_use]
+    pub fn machine_address(&self) -> Ipv4Addr {
+        self.wireguard
+            .as_ref()
+            .map_or(self.address, |it| it.address)
+            .into()
     }
 }

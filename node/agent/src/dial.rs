@@ -15,7 +15,7 @@ use quorate_client::HttpProxy;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::config::{AgentError, Config};
+use crate::config::Config;
 
 /// How long DNS may take before the name's last addresses are used.
 const REFRESH_WAIT: Duration = Duration::from_millis(200);
@@ -35,16 +35,10 @@ const FALLBACK_LIMIT: Duration = Duration::from_secs(3);
 static PROXY: Mutex<Option<Arc<HttpProxy>>> = Mutex::new(None);
 
 /// Makes all later connections to nodes use the proxy of `config`.
-pub(crate) fn use_proxy(config: &Config) -> Result<(), AgentError> {
+pub(crate) fn use_proxy(config: &Config) {
     let url = config.https_proxy.as_deref().filter(|it| !it.is_empty());
     let proxy = url.map(|url| HttpProxy::new(url, config.no_proxy.as_deref().unwrap_or_default()));
-    if let Some(Err(why)) = proxy.as_ref().map(HttpProxy::address) {
-        return Err(AgentError::Config(format!(
-            "https-proxy or HTTPS_PROXY: {why}"
-        )));
-    }
     *PROXY.lock() = proxy.map(Arc::new);
-    Ok(())
 }
 
 fn proxy_for(node: &str) -> Option<Arc<HttpProxy>> {
@@ -63,7 +57,7 @@ pub(crate) fn first_hop(node: &str) -> String {
 /// # Errors
 /// If no TCP connection can be opened.
 pub async fn reach_node(config: &Config, node: &str) -> io::Result<()> {
-    use_proxy(config).map_err(io::Error::other)?;
+    use_proxy(config);
     connect(node).await.map(drop)
 }
 
@@ -73,13 +67,15 @@ pub(crate) async fn connect(node: &str) -> io::Result<TcpStream> {
     let Some(proxy) = proxy_for(node) else {
         return connect_directly(node).await;
     };
-    let address = proxy.address()?;
-    let tunnel = match connect_directly(&address).await {
-        Ok(stream) => proxy.tunnel(stream, node).await,
-        Err(error) => Err(io::Error::other(format!(
-            "the proxy {address} is not reachable ({error})"
-        ))),
-    };
+    let tunnel = async {
+        let address = proxy.address()?;
+        let stream = connect_directly(&address).await;
+        let stream = stream.map_err(|error| {
+            io::Error::other(format!("the proxy {address} is not reachable ({error})"))
+        })?;
+        proxy.tunnel(stream, node).await
+    }
+    .await;
     let Err(error) = tunnel else {
         return tunnel;
     };

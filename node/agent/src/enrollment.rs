@@ -58,7 +58,7 @@ pub(crate) struct Enrollment {
 /// cluster encrypts its task network and the machine cannot take part.
 pub async fn join(config: &Config, token: &JoinToken) -> Result<Option<&'static str>, AgentError> {
     crate::start::check(config)?;
-    crate::dial::use_proxy(config)?;
+    crate::dial::use_proxy(config);
     let configured = config
         .nodes
         .iter()
@@ -84,10 +84,9 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<Option<&'static 
         identity.renew()?;
     }
     let enrollment = Enrollment::open(directory.path(), Some(token.clone()), &identity)?;
-    let (enrollment, deadline) = (
-        enrollment.expect("there is a token"),
-        Instant::now() + JOIN_TIMEOUT,
-    );
+    let mut enrollment = enrollment.expect("there is a token");
+    enrollment.request.is_join = true;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         let mut failures = Vec::new();
         let enrollment = &enrollment;
@@ -209,6 +208,7 @@ impl Enrollment {
             token: token.as_ref().map(ToString::to_string).unwrap_or_default(),
             instance_id: identity.instance_id().to_owned(),
             registration_token: identity.registration_token().to_owned(),
+            is_join: false,
         };
         Ok(Some(Self {
             path,

@@ -63,16 +63,17 @@ impl OwnAddress {
 /// The machine's address toward one of `nodes`. Loopback is the last choice, IPv4 comes before IPv6, and among equals `current` stays.
 pub(crate) fn detect(nodes: &[String], current: Option<IpAddr>) -> Option<IpAddr> {
     let mut targets = Vec::new();
-    for node in nodes.iter().map(|it| dial::first_hop(it)) {
-        let resolved = dial::last_resolved(&node);
-        // Debian resolves a machine's own name to 127.0.1.1.
-        let is_own_name = node.parse::<SocketAddr>().is_err()
-            && !node.starts_with("localhost:")
-            && resolved.iter().any(|it| it.ip().is_loopback());
+    for node in nodes {
+        let hop = dial::first_hop(node);
+        let resolved = dial::last_resolved(&hop);
+        // Debian resolves a machine's own name to 127.0.1.1, and a proxy may run on loopback.
+        let is_name = node.parse::<SocketAddr>().is_err() && !node.starts_with("localhost:");
+        let hides_address =
+            (is_name || hop != *node) && resolved.iter().any(|it| it.ip().is_loopback());
         targets.extend(
             resolved
                 .into_iter()
-                .chain(is_own_name.then_some(ANY_OTHER_HOST)),
+                .chain(hides_address.then_some(ANY_OTHER_HOST)),
         );
     }
     targets

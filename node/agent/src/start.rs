@@ -56,7 +56,7 @@ pub async fn run(
     let token = token.map_err(|error| AgentError::Config(format!("join: {error}")))?;
     let s3 = S3::of(&config)?;
     check(&config)?;
-    crate::dial::use_proxy(&config)?;
+    crate::dial::use_proxy(&config);
     let directory = DataDir::open(&config.data_dir)?;
     let mut identity = Identity::load(directory.identity())?;
     let enrollment = Enrollment::open(directory.path(), token, &identity)?.map(Arc::new);

@@ -41,12 +41,21 @@ impl HttpProxy {
             if it == "*" {
                 "*,0.0.0.0/0,::/0"
             } else {
-                it.trim_start_matches('*')
+                without_port(it.trim_start_matches('*'))
             }
+        });
+        // An unescaped character ends the URL's authority, and part of the password would then count as the host.
+        let is_cut = url.rsplit_once('@').is_some_and(|(start, _)| {
+            start
+                .trim()
+                .trim_start_matches("http://")
+                .contains(['/', '?', '#'])
         });
         Self {
             proxy: proxy.filter(|it| {
-                it.uri().scheme_str() == Some("http") && !it.uri().to_string().contains('@')
+                !is_cut
+                    && it.uri().scheme_str() == Some("http")
+                    && !it.uri().to_string().contains('@')
             }),
             exceptions: Matcher::builder()
                 .https(PLACEHOLDER)
@@ -131,6 +140,12 @@ impl HttpProxy {
     }
 }
 
+fn without_port(host: &str) -> &str {
+    host.split_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok())
+        .map_or(host, |(host, _)| host)
+}
+
 fn https(target: &str) -> io::Result<Uri> {
     format!("https://{target}")
         .parse()
@@ -178,7 +193,7 @@ mod tests {
 
     #[test]
     fn no_proxy_and_loopback_are_reached_directly() {
-        let proxy = HttpProxy::new("proxy:3128", "10.0.0.0/8, .lan,*.corp.example");
+        let proxy = HttpProxy::new("proxy:3128", "10.0.0.0/8, .lan:6571,*.corp.example");
         for (target, applies) in [
             ("hq.example:443", true),
             ("192.168.1.1:6571", true),
@@ -205,6 +220,7 @@ mod tests {
             "socks5://proxy:1080",
             "https://proxy",
             "http://me:p@secret@proxy:3128",
+            "http://secret:123/x@proxy",
             "a b",
         ] {
             assert!(

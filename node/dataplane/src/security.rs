@@ -106,7 +106,7 @@ impl Policy {
                         if is_remote {
                             crate::gateway(subnet)
                         } else {
-                            host.address.into()
+                            host.machine_address()
                         }
                     };
                     self.hosts

@@ -158,7 +158,7 @@ impl Table {
             return None;
         };
         Some(OwnNetwork {
-            host: host.address.into(),
+            host: host.machine_address(),
             subnet: host.subnet?.net()?,
             range: host.range?.net()?,
             vxlan_port: host.vxlan_port.try_into().ok()?,

@@ -320,6 +320,9 @@ pub struct Wireguard {
     /// it forwards between sites that have no public endpoint
     #[prost(bool, tag = "3")]
     pub is_relay: bool,
+    /// replaces Host.address, which is loopback so that a downgraded agent sends no clear text
+    #[prost(fixed32, tag = "4")]
+    pub address: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Interface {

@@ -9,6 +9,9 @@ pub struct CertifyRequest {
     pub instance_id: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub registration_token: ::prost::alloc::string::String,
+    /// from `quorate join`, which moves a known machine to the token's site
+    #[prost(bool, tag = "4")]
+    pub is_join: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertifyReply {

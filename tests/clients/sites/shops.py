@@ -123,7 +123,7 @@ def outage():
     spare, one, two = Machine("spare", has_nat=False), shop("shop-1"), shop("shop-2")
     spare.run_agent(f"quorate join {token()}")
     first, second = tills(ecs, [one, two])
-    office.sh("quorate service update till --min 50 --wait; quorate service expose till; quorate service update till --wait")
+    office.sh("quorate service expose till; quorate service update till --wait")
     image = hub.sh(f"quorate image push {BUSYBOX} --as till:2").split()[-1]
     first, second = (running(ecs, "till")[it.instance_id()]["containers"][0]["networkInterfaces"][0]["privateIpv4Address"] for it in [one, two])
     one.attributes = one.instance()["attributes"]

@@ -103,7 +103,7 @@ impl Firewall {
                         key.clone(),
                         subnet.map(|subnet| Peer {
                             instance: key.clone(),
-                            host: host.address.into(),
+                            host: host.machine_address(),
                             subnet,
                             is_at_other_site: host.is_at_other_site,
                             wireguard: host.wireguard.clone(),

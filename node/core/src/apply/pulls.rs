@@ -4,6 +4,9 @@ use super::Applier;
 use crate::command::{NewEvent, PullReport, Rejection, Reply};
 use crate::state::SuccessorPull;
 
+/// Later failures of one pull do not count, because each counted failure delays the task starts on all instances.
+const COUNTED_MAX: u32 = 3;
+
 impl Applier<'_> {
     pub(super) fn report_pull(&mut self, report: &PullReport) -> Result<Reply, Rejection> {
         self.instance_in_session(report.instance, report.session)?;
@@ -25,7 +28,7 @@ impl Applier<'_> {
         if let Some(error) = report
             .error
             .as_ref()
-            .filter(|_| report.instance == task.instance)
+            .filter(|_| report.instance == task.instance && report.attempt < COUNTED_MAX)
             && let Some(mut service) = self.service_of(&task)
         {
             self.add_failure(&mut service, report.deployment);

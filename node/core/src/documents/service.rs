@@ -282,7 +282,13 @@ impl ServiceSpec {
     /// The minimum number of healthy tasks for a task set with `desired` tasks.
     #[must_use]
     pub fn healthy_min_of(&self, desired: u64) -> u64 {
-        desired.saturating_mul(self.minimum_percent).div_ceil(100)
+        let min = desired.saturating_mul(self.minimum_percent).div_ceil(100);
+        // A daemon stops a task before it starts the successor, so rounding up must not forbid every stop.
+        if self.scheduling == Scheduling::Daemon && self.minimum_percent < 100 {
+            min.min(desired.saturating_sub(1))
+        } else {
+            min
+        }
     }
 
     /// Whether rebalancing can be ENABLED. It requires a REPLICA service with the ECS controller, a `maximumPercent` above 100,

@@ -127,8 +127,11 @@ fn ingress(state: &State) -> Vec<&Instance> {
     if !rows::has_any(state) {
         return Vec::new();
     }
+    // On an encrypted network, all targets have addresses of that network.
+    let is_encrypted = state.encrypts_network();
     let is_capable = |one: &&Instance| {
         one.status != InstanceStatus::Inactive
+            && (!is_encrypted || one.enabled_network().is_some())
             && one.attributes.contains_key(PROXY_CAPABILITY)
             && one.attribute(INGRESS_ATTRIBUTE) != Some("false")
     };

@@ -1,5 +1,6 @@
 //! Keeps this node's endpoint table current, and sends its changes to each agent that is on the task network or runs a proxy.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -227,8 +228,13 @@ fn encode(
 }
 
 fn host(host: Host, site: &str) -> wire::Host {
+    let for_vxlan = if host.wireguard.is_some() {
+        Ipv4Addr::LOCALHOST
+    } else {
+        host.offer.host
+    };
     wire::Host {
-        address: host.offer.host.into(),
+        address: for_vxlan.into(),
         subnet: Some(host.subnet.into()),
         range: Some(host.offer.settings.range.into()),
         vxlan_port: host.offer.settings.vxlan_port.into(),
@@ -237,6 +243,7 @@ fn host(host: Host, site: &str) -> wire::Host {
             public_key: peer.public_key.unwrap_or_default(),
             public_endpoint: peer.public_endpoint.unwrap_or_default(),
             is_relay: peer.is_relay,
+            address: host.offer.host.into(),
         }),
     }
 }

@@ -89,7 +89,15 @@ async fn values(
             return Err(Failure::Permanent("an agent without a token gets no images from the cluster's registry; run `quorate join` on its machine".into()));
         }
         Some(Kind::Image(container)) => return image(dispatcher, &state, task, &container),
-        Some(Kind::Secrets(container)) => return secrets(dispatcher, &state, task, &container),
+        Some(Kind::Secrets(container)) => {
+            return secrets(
+                dispatcher,
+                &state,
+                task,
+                &container,
+                request.is_for_successor,
+            );
+        }
         Some(Kind::Credentials(_)) => {
             let credentials =
                 task_roles(dispatcher, &state).credentials(&dispatcher.keychain, task);
@@ -131,6 +139,7 @@ fn secrets(
     state: &State,
     task: &Task,
     container: &str,
+    is_for_pull: bool,
 ) -> Result<BTreeMap<String, String>, Failure> {
     let place = task.containers.iter().position(|one| one.name == container);
     let features = place.and_then(|place| {
@@ -155,7 +164,20 @@ fn secrets(
             "unable to retrieve secret {reference}: {error}"
         ))),
     };
-    features.secrets.iter().map(resolve).collect()
+    let is_for_registry = |reference: &&String| {
+        let definition = state
+            .definition(&task.definition)
+            .map(|it| Value::Object(it.document.object()))
+            .unwrap_or_default();
+        definition["containerDefinitions"][place.unwrap_or(0)]["repositoryCredentials"]["credentialsParameter"]
+            == **reference
+    };
+    features
+        .secrets
+        .iter()
+        .filter(|it| !is_for_pull || is_for_registry(it))
+        .map(resolve)
+        .collect()
 }
 
 /// The values that the agent needs to pull a container's image. A state that contains the task also contains every image pushed

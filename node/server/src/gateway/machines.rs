@@ -142,9 +142,11 @@ impl MachineService {
         };
         let mut token_refusal = String::new();
         let changes_site = |machine: &Machine| {
-            request.token.parse().is_ok_and(|token| {
-                machine.changes_site_with(&self.0.consensus.state(), &token, clock::wall())
-            })
+            request.is_join
+                && request
+                    .token
+                    .parse()
+                    .is_ok_and(|token| machine.changes_site_with(&self.0.consensus.state(), &token))
         };
         if find().is_none_or(|(is_revoked, machine)| is_revoked || changes_site(&machine))
             && !request.token.is_empty()
@@ -154,7 +156,12 @@ impl MachineService {
                 .use_token(&fingerprint, &request.token, "agent", more)
                 .await;
             match used {
-                Err(status) if status.code() == Code::PermissionDenied && find().is_some() => {
+                Err(status)
+                    if status.code() == Code::PermissionDenied
+                        && find().is_some_and(|(is_revoked, machine)| {
+                            is_revoked || !changes_site(&machine)
+                        }) =>
+                {
                     token_refusal =
                         format!(". Its current token was refused: {}", status.message());
                 }

@@ -26,6 +26,7 @@ fn peer(number: u16, public_endpoint: &str) -> (String, Peer) {
         public_key: key(number).public().base64(),
         public_endpoint: public_endpoint.to_owned(),
         is_relay: number == 2,
+        address: 0,
     };
     let peer = Peer {
         instance: format!("i{number}"),

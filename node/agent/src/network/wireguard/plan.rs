@@ -113,6 +113,7 @@ mod tests {
                 public_key: PublicKey([number; 32]).base64(),
                 public_endpoint: endpoint.to_owned(),
                 is_relay: !endpoint.is_empty(),
+                address: 0,
             }),
         }
     }

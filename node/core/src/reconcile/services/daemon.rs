@@ -9,13 +9,15 @@ use crate::command::Transition;
 use crate::documents::Scheduling;
 use crate::ids::InstanceId;
 use crate::mint::IdGenerator;
-use crate::placement::{ImagePlatforms, RuleError};
+use crate::placement::RuleError;
 use crate::state::{Deployment, Instance, InstanceStatus, Rollout, Task};
 
 /// How often a daemon checks whether the replica tasks have left a draining instance.
 const LAST_AGAIN_MS: u64 = 5_000;
 /// A deployment completes without an instance that has been disconnected for this long. A change of node takes less.
 const ABSENT_AFTER_MS: u64 = 15_000;
+/// The same, if most instances are disconnected. The cause may be a short outage at the nodes, and completion ends the circuit breaker.
+const MOST_ABSENT_AFTER_MS: u64 = 300_000;
 /// How often a deployment in progress checks for disconnected instances. A disconnect does not make a service due.
 const ABSENT_POLL_MS: u64 = 10_000;
 
@@ -117,8 +119,13 @@ pub(super) fn left_behind<'a>(
             .difference(&done)
             .filter_map(|id| service_view.state.instance(id)),
     );
+    let absent_after_ms = if rest.len() > done.len() {
+        MOST_ABSENT_AFTER_MS
+    } else {
+        ABSENT_AFTER_MS
+    };
     let is_absent = |one: &&Instance| {
-        !one.connected && service_view.now.since_ms(one.connection_changed_at) >= ABSENT_AFTER_MS
+        !one.connected && service_view.now.since_ms(one.connection_changed_at) >= absent_after_ms
     };
     let is_settled =
         |one: &Member<'_>| is_done(one) || !service_view.is_connected(one.task.instance);
@@ -139,8 +146,8 @@ fn eligible(
     let live = service_view
         .state
         .instances_in(&service_view.service.key.cluster);
-    // An image for another architecture must not take a running daemon away from its instance.
-    let images = ImagePlatforms::of_deployment(service_view.state, deployment.id);
+    // A revision that cannot run there must not take a running daemon away from its instance.
+    let obstacle = launch::obstacle(service_view.state, deployment.id);
     let runs_it = |instance: &Instance| {
         service_view
             .members
@@ -149,7 +156,7 @@ fn eligible(
     };
     let eligible = live
         .filter(|instance| instance.status == InstanceStatus::Active && is_eligible(instance))
-        .filter(|instance| images.iter().all(|it| it.runs_on(instance)) || runs_it(instance));
+        .filter(|instance| obstacle(instance).is_none() || runs_it(instance));
     Ok(eligible.map(|instance| instance.id).collect())
 }
 

@@ -10,7 +10,7 @@ use crate::command::{NewTask, ServiceStart, TaskDemand};
 use crate::documents::{
     Document, Launch, Overrides, Propagation, ServiceSpec, StrategyItem, Tag, Tags,
 };
-use crate::ids::{InstanceId, ProviderName, TaskId};
+use crate::ids::{DeploymentId, InstanceId, ProviderName, TaskId};
 use crate::mint::IdGenerator;
 use crate::network::{NetworkRequest, SUBNET_ATTRIBUTE};
 use crate::placement::{
@@ -189,6 +189,27 @@ impl<'a> TaskTemplate<'a> {
 /// Whether a revision's tasks get traffic from proxies, which reach only instances of the task network once it is encrypted.
 fn needs_task_network(state: &State, revision: &Revision) -> bool {
     !revision.spec.balancing.is_empty() && state.encrypts_network()
+}
+
+/// Returns a function that says, as a sentence, why an instance cannot run a deployment although its constraints allow that.
+pub(super) fn obstacle(
+    state: &State,
+    id: DeploymentId,
+) -> impl Fn(&Instance) -> Option<String> + use<> {
+    let images = ImagePlatforms::of_deployment(state, id);
+    let needs_network = state
+        .revision(id)
+        .is_some_and(|it| needs_task_network(state, it));
+    move |instance| {
+        let image = images.iter().find(|it| !it.runs_on(instance));
+        let is_outside = needs_network && instance.attribute(SUBNET_ATTRIBUTE).is_none();
+        image.map(ToString::to_string).or_else(|| {
+            is_outside.then(|| {
+                "The instance is not on the encrypted task network, which load balancers use."
+                    .to_owned()
+            })
+        })
+    }
 }
 
 /// Combines the service's and the definition's constraints with the service's strategies.

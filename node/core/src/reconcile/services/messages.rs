@@ -174,14 +174,14 @@ pub(super) fn completed(service_view: &ServiceView<'_>, id: DeploymentId) -> Str
 
 /// Says why an outdated task keeps running, although its service stops tasks before it starts their successors.
 pub(super) fn pulling(service_view: &ServiceView<'_>, task: &Task) -> (Topic, String) {
-    let image = service_view
+    let obstacle = service_view
         .lead
-        .and_then(|it| pulls::foreign_image(service_view.state, it.id, task.instance));
-    let (topic, text) = match image {
-        Some(image) => (
+        .and_then(|it| pulls::obstacle(service_view.state, it.id, task.instance));
+    let (topic, text) = match obstacle {
+        Some(why) => (
             Topic::Blocked,
             format!(
-                "keeps (task {}) running, because (container-instance {}) cannot run the new revision. {image}",
+                "keeps (task {}) running, because (container-instance {}) cannot run the new revision. {why}",
                 task.id, task.instance
             ),
         ),

@@ -6,7 +6,7 @@ use quorate_resources::sites::PULL_CAPABILITY;
 use super::{launch, pauses};
 use crate::documents::{Controller, Scheduling};
 use crate::ids::{DeploymentId, InstanceId};
-use crate::placement::ImagePlatforms;
+
 use crate::state::{
     DesiredStatus, Instance, InstanceStatus, Rollout, Service, ServiceStatus, Task, TaskStatus,
 };
@@ -29,22 +29,19 @@ pub fn due_pulls(state: &State, instance: InstanceId, now: Millis) -> Vec<(&Task
         let is_due = task
             .pull_of(deployment, instance)
             .is_none_or(|it| it.retry_at() <= now);
-        (is_due && awaits_pull(task) && foreign_image(state, deployment, instance).is_none())
+        (is_due && awaits_pull(task) && obstacle(state, deployment, instance).is_none())
             .then_some((task, deployment))
     });
     due.collect()
 }
 
-/// An image of the deployment that is built for another architecture than the instance has.
-pub(super) fn foreign_image(
+/// Why the instance cannot run the deployment, as a sentence.
+pub(super) fn obstacle(
     state: &State,
     deployment: DeploymentId,
     instance: InstanceId,
-) -> Option<ImagePlatforms> {
-    let instance = state.instance(&instance)?;
-    ImagePlatforms::of_deployment(state, deployment)
-        .into_iter()
-        .find(|it| !it.runs_on(instance))
+) -> Option<String> {
+    launch::obstacle(state, deployment)(state.instance(&instance)?)
 }
 
 /// The deployment whose images are pulled first, and a predicate for the tasks that wait for such a pull. `None` if the service
@@ -69,8 +66,8 @@ pub(super) fn awaited<'a>(
         return None;
     }
     let is_eligible = launch::is_eligible(state, service, lead).ok()?;
-    let images = ImagePlatforms::of_deployment(state, lead.id);
-    let can_run = move |instance: &Instance| images.iter().all(|it| it.runs_on(instance));
+    let obstacle = launch::obstacle(state, lead.id);
+    let can_run = move |instance: &Instance| obstacle(instance).is_none();
     let can_move = !is_bound
         && state
             .instances_in(&service.key.cluster)

@@ -120,10 +120,14 @@ pub(super) fn replace(
     let replaced = service_view.staying().filter(|one| one.is_healthy).count() as u64;
     let kept = service_view.desired.saturating_sub(replaced);
     let spare = (running().count() as u64).saturating_sub(kept);
+    let awaits_pull = awaits_pull(service_view, plan);
+    // Only its own instance can replace a daemon's task.
+    let is_daemon = service_view.service.spec.scheduling == Scheduling::Daemon;
+    let replaceable = running().filter(|one| !(is_daemon && awaits_pull(one)));
     stop(
         service_view,
         plan,
-        order::first(service_view, running(), spare),
+        order::first(service_view, replaceable, spare),
         healthy,
     );
     let Some(starter) = service_view.starter() else {
@@ -141,7 +145,6 @@ pub(super) fn replace(
         if short > 0 && doubtful.iter().any(|one| !one.is_lost()) {
             plan.look_at(Some(service_view.now.plus_ms(DOUBT_POLL_MS)));
         }
-        let awaits_pull = awaits_pull(service_view, plan);
         let more = more
             .into_iter()
             .filter(|one| !plan.is_stopping(&one.task.id) && !awaits_pull(one));

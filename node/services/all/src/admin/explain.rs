@@ -159,7 +159,7 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
     let failing = primary.filter(|one| one.failed_in_row > 0);
     let failure = failing.and_then(|one| state.last_failed_task(key, one.id));
     let failure = failure.map(|task| format!("Its last task failed.{}", describe_failure(task)));
-    let failure = failure.or_else(|| state.pull_failure(key, failing?.id));
+    let failure = failure.or_else(|| state.pull_failure(key, primary?.id));
     let crash_loop = Some(condition(cx, service)).filter(|it| it.status == "Failing");
     let failure = failure.or_else(|| crash_loop.map(|it| it.detail));
     notes.extend(failure.as_deref());

@@ -3,8 +3,9 @@
 
 use quorate_aws::arn;
 use quorate_core::ids::ClusterName;
+use quorate_resources::sites::SITE_ATTRIBUTE;
+use quorate_services_base::access::{ATTRIBUTE_KEY, SET_ATTRIBUTE, on_cluster, to_mark_ingress};
 use quorate_services_base::access::{Need, texts};
-use quorate_services_base::access::{on_cluster, to_mark_ingress};
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::{ADMINISTRATOR, EntityKind};
 use quorate_services_base::operation::Operation;
@@ -28,6 +29,11 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
             needs.push(pass_role(cx.state, cx.arn_scope, "*"));
             if input.get("ingress") == Some(&Value::Bool(true)) {
                 needs.push(to_mark_ingress(cx, &cluster));
+            }
+            if !member("site").is_empty() {
+                needs.push(
+                    on_cluster(cx, SET_ATTRIBUTE, &cluster).with_key(ATTRIBUTE_KEY, SITE_ATTRIBUTE),
+                );
             }
         }
         // These operations run commands in whichever task mounts the volume.

@@ -66,6 +66,7 @@ pub(crate) fn condition(cx: &Context<'_>, service: &Service) -> Condition {
     if let Some(failure) = wanted
         .iter()
         .find_map(|(one, count)| failure(cx, service, one, *count))
+        .or_else(|| pull_failure(cx, service))
     {
         return Condition {
             detail: format!("{counts} {}", failure.detail),
@@ -99,6 +100,11 @@ pub(crate) fn condition(cx: &Context<'_>, service: &Service) -> Condition {
     }
 }
 
+fn pull_failure(cx: &Context<'_>, service: &Service) -> Option<Condition> {
+    let why = cx.state.pull_failure(&service.key, service.primary()?.id)?;
+    Some(Condition::problem("Failing", why))
+}
+
 /// A failed deployment, or tasks that keep failing.
 fn failure(
     cx: &Context<'_>,
@@ -121,6 +127,7 @@ fn failure(
     if deployment.rollout == Rollout::Failed {
         return with_cause("Deployment failed", &deployment.rollout_reason);
     }
+
     let is_short = || {
         let is_of_it = |task: &&Task| {
             task.service

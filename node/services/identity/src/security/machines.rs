@@ -4,7 +4,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::state::InstanceStatus;
 use quorate_core::table::RowKey;
-use quorate_core::{IdGenerator, Millis, State};
+use quorate_core::{IdGenerator, State};
 use quorate_pki::{JoinToken, MachineRole};
 use quorate_services_base::context::Context;
 use quorate_services_base::entropy;
@@ -50,12 +50,11 @@ impl Machine {
         Record::get(state, fingerprint).map(|record| record.data)
     }
 
-    /// Whether `token` can still be used, and names another site than the machine has.
+    /// Whether `token` names another site than the machine has.
     #[must_use]
-    pub fn changes_site_with(&self, state: &State, token: &JoinToken, now: Millis) -> bool {
-        tokens::find(state, &token.id).is_ok_and(|it| {
-            it.data.site.is_some() && it.data.site != self.site && it.data.is_usable(now)
-        })
+    pub fn changes_site_with(&self, state: &State, token: &JoinToken) -> bool {
+        tokens::find(state, &token.id)
+            .is_ok_and(|it| it.data.site.is_some() && it.data.site != self.site)
     }
 
     /// Whether the key is revoked: its instance was deregistered, or its token was revoked before the first registration.
@@ -110,7 +109,7 @@ pub fn use_token(
         && request.role == "agent"
         && machine.cluster.as_str() == cluster
         && !machine.is_revoked(cx.state)
-        && !machine.changes_site_with(cx.state, &text, cx.now)
+        && !machine.changes_site_with(cx.state, &text)
     {
         return Ok(json!({}));
     }
@@ -158,6 +157,7 @@ fn enroll_agent(
             token.data.consume(cx)?;
             let moved = Machine {
                 site: token.data.site.clone(),
+                is_ingress_denied: token.data.is_ingress_denied,
                 ..machine.clone()
             };
             known

@@ -127,7 +127,8 @@ pub fn create(
             ));
         }
         (_, Some(asked)) => asked,
-        (Some(name), None) if *name == ClusterName::default_cluster() => {
+        // The right includes relaying, for which a remote machine is not trusted by default.
+        (Some(name), None) if *name == ClusterName::default_cluster() && request.site.is_none() => {
             access::check(cx, to_mark_ingress(cx, name)).is_ok()
         }
         (_, None) => false,
@@ -335,10 +336,6 @@ impl Token {
             () if is_orphaned || !self.is_of_current_key(cx) => "revoked",
             () => "active",
         }
-    }
-
-    pub(super) fn is_usable(&self, now: Millis) -> bool {
-        !self.is_revoked && self.used < self.uses && now < self.expires_at
     }
 
     /// Whether the token derives from the current key. Anyone who had the key file before a rotation can compute the older tokens.
