@@ -107,6 +107,16 @@ def second_day():
     assert hub.page(hub.address) and PAYLOAD.encode() not in end_capture()
     assert [one["taskArn"] for one in running(ecs, "web").values()] == [one["taskArn"] for one in before.values()]
 
+    # A second join moves the machine, and keeps its attributes. A used token does not move it back.
+    hub.stop_agent()
+    used = token("quorate token create --site office --ingress")
+    hub.run_agent(f"quorate join {used}", "--attribute rack=7")
+    wanted = {"quorate.site": "office", "rack": "7", "quorate.public-endpoint": "hq.example.com:6578"}
+    until("the second join", lambda: wanted.items() <= {one["name"]: one.get("value") for one in hub.instance()["attributes"]}.items())
+    other.stop_agent()
+    assert "used" in other.sh(f"quorate join {used} --data-dir other/agent", fails=True)
+    other.run_agent()
+
     blocked = Machine("shop-1")
     blocked.router.sh("iptables -A FORWARD -p udp -j DROP")
     blocked.run_agent("quorate join " + token("quorate token create --site shop-1"))

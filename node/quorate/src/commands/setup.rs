@@ -155,6 +155,22 @@ impl<C: DeserializeOwned> Setup<C> {
     }
 }
 
+impl Setup<quorate_agent::Config> {
+    /// Loads an agent's settings. The settings and attributes that an earlier `join` stored stay.
+    fn of_agent(args: &AgentArgs) -> Result<Self, Failure> {
+        let load = |file| Self::load(&agent::ROLE, &Unit::AGENT, args, file);
+        let mut setup = load(args.config.clone())?;
+        let stored = Unit::AGENT.file_in(&setup.config.data_dir);
+        if setup.file.is_none() && stored.exists() {
+            setup = load(Some(stored))?;
+        }
+        if let Some(attributes) = setup.given.get_mut("attributes") {
+            *attributes = setup.config.attributes.clone().into();
+        }
+        Ok(setup)
+    }
+}
+
 impl Setup<Config> {
     /// Loads a node's settings. Unlike with `quorate server`, the node listens on all addresses by default.
     fn of_node(args: &ServerArgs) -> Result<Self, Failure> {
@@ -502,12 +518,7 @@ pub(crate) async fn join_as_node(token: JoinToken, args: ServerArgs) -> Result<(
 
 /// Joins this machine as an agent. If an agent already runs here, it is restarted, and keeps its instance and its tasks.
 pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(), Failure> {
-    let mut setup = Setup::<quorate_agent::Config>::load(
-        &agent::ROLE,
-        &Unit::AGENT,
-        &args,
-        args.config.clone(),
-    )?;
+    let mut setup = Setup::of_agent(&args)?;
     let given = Given::here(&args, setup.file.clone());
     let (config, ..) = agent::settings(given.clone())?;
     // The systemd unit does not inherit the variables of this shell. A proxy in the settings file has precedence, and stays.
