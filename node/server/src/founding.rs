@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::entropy;
+use crate::files::{Files as _, Fs};
 use crate::gateway::Gateway;
 
 /// While this file is in the data directory, founding is not finished. It holds the input of ConfigureNetwork, or nothing.
@@ -47,7 +48,9 @@ async fn attempt(consensus: &Consensus, gateway: &Gateway, data_dir: &Path) -> R
         .submit(vec![item], Instant::now() + TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
-    let network = std::fs::read(data_dir.join(MARKER)).map_err(|error| error.to_string())?;
+    let network = Fs
+        .read(&data_dir.join(MARKER))
+        .map_err(|error| error.to_string())?;
     if let Ok(input) = serde_json::from_slice(&network) {
         let configured = gateway
             .call_internally("node/init", None, "ConfigureNetwork", input, None)

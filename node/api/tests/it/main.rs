@@ -59,6 +59,7 @@ mod schedules;
 mod secrets;
 mod services;
 mod settings;
+mod sites;
 mod speed;
 mod ssm;
 mod strangers;

@@ -415,6 +415,10 @@ fn only_tokens_of_the_default_cluster_allow_ingress_unasked() {
         "quorate:CreateJoinToken",
         &json!({"role": "agent", "ingress": true})
     ));
+    assert!(!api.allows(
+        "quorate:CreateJoinToken",
+        &json!({"role": "agent", "site": "shop"})
+    ));
     for action in [
         "ecs:PutAttributes",
         "ecs:DeleteAttributes",

@@ -313,6 +313,7 @@ impl Host {
             CONFIRMATION_CAPABILITY,
             COPIES_CAPABILITY,
             quorate_resources::copy_mark::CAPABILITY,
+            quorate_resources::sites::PULL_CAPABILITY,
         ]
         .into_iter();
         let newer = newer.filter(|_| self.shared.clone_of.unwrap_or(self.shared.number) != 3);

@@ -54,7 +54,7 @@ impl Paths {
                 "no WireGuard handshake with {instance} at {endpoint}; allow UDP from this site to that endpoint, and forward the endpoint to port {WIREGUARD_PORT} of that machine"
             ),
             Some(Path::Dial(endpoint)) => format!(
-                "no WireGuard handshake with {instance} at {endpoint}; if that machine is at another site, give it a site name. Otherwise allow UDP port {WIREGUARD_PORT} between the machines: {}",
+                "no WireGuard handshake with {instance} at {endpoint}; if the two machines are at different sites, join them again with tokens from `quorate token create --site NAME`. Otherwise allow UDP port {WIREGUARD_PORT} between the machines: {}",
                 allow(WIREGUARD_PORT)
             ),
             Some(Path::Wait) => format!(
@@ -67,11 +67,11 @@ impl Paths {
                     .any(|it| it.wireguard.as_ref().is_some_and(|it| it.is_relay)) =>
             {
                 format!(
-                    "no answer from {instance} through a relay; both machines need a WireGuard handshake with every relay that runs"
+                    "no answer from {instance} through a relay; fix the problems between the two machines and the relays first, because both machines must reach the same relay"
                 )
             }
             Some(Path::Relayed) => format!(
-                "no path to {instance} at another site; one machine that both sites reach needs the attribute {ENDPOINT_ATTRIBUTE}, and must be allowed to relay"
+                "no path to {instance} at another site; one machine that both sites reach needs the attribute {ENDPOINT_ATTRIBUTE}, and a join token with --ingress"
             ),
         }
     }

@@ -252,7 +252,11 @@ pub(super) fn report_if_blocked(
         .find(|one| awaits_pull(one) && !is_absent(one))
     {
         let (topic, message) = messages::pulling(service_view, one.task);
-        return plan.emit_about(service_view, topic, message);
+        // A failed placement may outlast the pull, so its event stays the newest.
+        if topic != Topic::Pulling || !plan.wants_room {
+            plan.emit_about(service_view, topic, message);
+        }
+        return;
     }
     if leaving > 0 && service_view.leaving().all(is_absent) {
         return;

@@ -10,11 +10,11 @@
 //!
 //! Start with `submit.rs`, and then read `pass.rs`.
 
+mod checkouts;
 mod definition;
 mod describe;
 mod directories;
 mod domains;
-mod env_files;
 mod groups;
 mod jobs;
 mod merge;

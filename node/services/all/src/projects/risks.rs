@@ -13,9 +13,9 @@ use quorate_services_base::json::{items, text};
 use quorate_services_base::records::{Record, object};
 use serde_json::Value;
 
+use super::checkouts;
 use super::definition::Wanted;
 use super::directories::unwritten_seed;
-use super::env_files;
 use super::merge::{self, members};
 use super::mounts::{self, Mount, Storage, has_data, volumes_of};
 use super::pass::Pass;
@@ -267,7 +267,7 @@ impl Pass<'_> {
             {
                 risks.push(format!("services.{}: the running service has a value here, which would be blanked. Set the variable, or bring the .env file or the env_file that has it.", merge::name(path)));
             } else if !old.is_empty() && new.is_none() {
-                let other = env_files::foreign_source(
+                let other = checkouts::foreign_source(
                     &self.project,
                     self.history,
                     &self.specification.origin,

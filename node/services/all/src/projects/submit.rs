@@ -1,6 +1,6 @@
 //! PlanProject and ApplyProject. Both turn a submission into the project's next version and rehearse it. ApplyProject also stores it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
 use quorate_core::StateVersion;
@@ -21,14 +21,12 @@ use quorate_services_images::ecr::names::amazon_host;
 
 use super::directories::{self, Seeds};
 use super::pass::{Pass, Stop};
-use super::risks::deployed_by;
-use super::row::{Checkout, History, Project, Work, history};
+use super::row::{History, Project, Work, history};
 use super::selection::{add_unselected, select};
-use super::{describe, env_files, invalid, network, uploads, validate};
+use super::{checkouts, describe, invalid, network, uploads, validate};
 
 /// The number of versions that are kept, in addition to the last version that was applied to all services.
 const VERSIONS_KEPT: usize = 5;
-const CHECKOUTS_KEPT: usize = 8;
 const PROJECTS_MAX: usize = 1000;
 /// With a specification or the steps of a pass, the row must fit into one proposal.
 const ROW_BYTES_MAX: usize = 300 << 10;
@@ -244,7 +242,7 @@ impl Draft {
             keep_submitter(&mut project.versions[0], previous);
         }
         if submission.action == Action::Up {
-            record_checkout(cx, project, pass.specification);
+            checkouts::record(cx, project, pass.specification);
             pass.project.checkouts.clone_from(&project.checkouts);
             check_size(
                 "The project's record of its services, volumes and variables",
@@ -543,62 +541,4 @@ fn move_to(
     }
     project.former_cluster = Some(std::mem::replace(&mut project.cluster, cluster));
     Ok(())
-}
-
-/// Remembers what this checkout has submitted, for the checks of later submissions.
-fn record_checkout(cx: &Context<'_>, project: &mut Project, specification: &Specification) {
-    let only = &project.versions[0].only;
-    let fingerprints = specification
-        .directories
-        .iter()
-        .filter(|it| it.1.is_empty || !it.1.fingerprint.is_empty());
-    let mut checkout = Checkout {
-        origin: specification.origin.clone(),
-        deployed: deployed_by(
-            specification
-                .services
-                .iter()
-                .filter(|it| only.is_empty() || only.contains(&it.name)),
-        ),
-        fingerprints: fingerprints
-            .map(|(name, it)| (name.clone(), it.fingerprint.clone()))
-            .collect(),
-        variables: specification.variables.clone(),
-        env_file_keys: BTreeMap::new(),
-        permissions: specification
-            .directories
-            .iter()
-            .map(|(name, it)| (name.clone(), it.permissions.clone()))
-            .collect(),
-    };
-    // Services that this submission did not deploy still run with the variables and files of the last submission.
-    if let Some(last) = project.checkouts.first().filter(|_| !only.is_empty()) {
-        let set = last
-            .variables
-            .iter()
-            .filter(|it| *it.1 == quorate_responses::project::Variable::Set);
-        checkout
-            .variables
-            .extend(set.map(|(name, it)| (name.clone(), *it)));
-        checkout
-            .origin
-            .files
-            .extend(last.origin.files.iter().cloned());
-    }
-    for old in Vec::from_iter(
-        project
-            .checkouts
-            .extract_if(.., |it| it.origin.is_same_checkout(&specification.origin)),
-    ) {
-        checkout.env_file_keys.extend(old.env_file_keys);
-        checkout
-            .deployed
-            .extend(old.deployed.into_iter().filter(|it| {
-                !only.is_empty()
-                    && (project.service(cx.state, it).is_some() || project.domains.contains_key(it))
-            }));
-    }
-    project.checkouts.insert(0, checkout);
-    project.checkouts.truncate(CHECKOUTS_KEPT);
-    env_files::record_keys(project, specification);
 }

@@ -1,12 +1,75 @@
-//! Tracks which checkout set each variable of an `env_file`. Such files are seldom in Git, so another checkout's copy may be outdated.
+//! Records what each checkout has submitted, including the variables of its env files. Such files are seldom in Git, so another
+//! checkout's copy may be outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_responses::project::{Action, Origin, Specification};
+use quorate_services_base::context::Context;
 
 use super::merge::members;
 use super::mounts;
-use super::row::{History, Project};
+use super::risks::deployed_by;
+use super::row::{Checkout, History, Project};
+
+const CHECKOUTS_KEPT: usize = 8;
+
+/// Remembers what this checkout has submitted, for the checks of later submissions.
+pub(super) fn record(cx: &Context<'_>, project: &mut Project, specification: &Specification) {
+    let only = &project.versions[0].only;
+    let fingerprints = specification
+        .directories
+        .iter()
+        .filter(|it| it.1.is_empty || !it.1.fingerprint.is_empty());
+    let mut checkout = Checkout {
+        origin: specification.origin.clone(),
+        deployed: deployed_by(
+            specification
+                .services
+                .iter()
+                .filter(|it| only.is_empty() || only.contains(&it.name)),
+        ),
+        fingerprints: fingerprints
+            .map(|(name, it)| (name.clone(), it.fingerprint.clone()))
+            .collect(),
+        variables: specification.variables.clone(),
+        env_file_keys: BTreeMap::new(),
+        permissions: specification
+            .directories
+            .iter()
+            .map(|(name, it)| (name.clone(), it.permissions.clone()))
+            .collect(),
+    };
+    // Services that this submission did not deploy still run with the variables and files of the last submission.
+    if let Some(last) = project.checkouts.first().filter(|_| !only.is_empty()) {
+        let set = last
+            .variables
+            .iter()
+            .filter(|it| *it.1 == quorate_responses::project::Variable::Set);
+        checkout
+            .variables
+            .extend(set.map(|(name, it)| (name.clone(), *it)));
+        checkout
+            .origin
+            .files
+            .extend(last.origin.files.iter().cloned());
+    }
+    for old in Vec::from_iter(
+        project
+            .checkouts
+            .extract_if(.., |it| it.origin.is_same_checkout(&specification.origin)),
+    ) {
+        checkout.env_file_keys.extend(old.env_file_keys);
+        checkout
+            .deployed
+            .extend(old.deployed.into_iter().filter(|it| {
+                !only.is_empty()
+                    && (project.service(cx.state, it).is_some() || project.domains.contains_key(it))
+            }));
+    }
+    project.checkouts.insert(0, checkout);
+    project.checkouts.truncate(CHECKOUTS_KEPT);
+    record_keys(project, specification);
+}
 
 /// Names the `env_file` that set the variable at `path`, which is a member of a task definition. Returns `None` if the variable has
 /// another source, or if the checkout `own` set it.
@@ -50,7 +113,7 @@ pub(super) fn foreign_source(
 
 /// Assigns the new keys of the deployed services to the newest checkout, and forgets the keys that those services have lost.
 /// Each key is stored once, so that more checkouts do not make the row larger.
-pub(super) fn record_keys(project: &mut Project, specification: &Specification) {
+fn record_keys(project: &mut Project, specification: &Specification) {
     let only = &project.versions[0].only;
     let selected = specification
         .services

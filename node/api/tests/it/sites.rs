@@ -1,0 +1,57 @@
+//! The network's settings, and tokens that name a site.
+
+use quorate_api::security::Machine;
+
+use super::*;
+
+#[test]
+fn a_wrong_public_address_changes_nothing() {
+    let mut api = TestApi::new();
+    let settings = json!({"encrypted": true, "publicAddresses": ["hq.example:443"]});
+    assert_eq!(api.own_ok("ConfigureNetwork", settings.clone()), settings);
+    for wrong in [
+        json!(["hq.example"]),
+        json!(["hq.example:0"]),
+        json!(["a b:443"]),
+        json!(vec!["a:1"; 8]),
+        json!("a:1"),
+    ] {
+        let refused = api.own(
+            "ConfigureNetwork",
+            json!({"encrypted": false, "publicAddresses": wrong}),
+        );
+        assert!(refused.is_err(), "{wrong}");
+    }
+    assert_eq!(
+        api.own_ok("DescribeNetwork", json!({}))["settings"],
+        settings
+    );
+}
+
+#[test]
+fn a_second_token_moves_a_machine_to_its_site_and_replaces_its_rights() {
+    let mut api = TestApi::new();
+    let key = "7".repeat(64);
+    let token = |api: &mut TestApi, input| {
+        let made = api.own_ok("CreateJoinToken", input);
+        json!({"token": format!("{}10.0.0.1:6571", made["token"].as_str().unwrap()), "role": "agent", "key": key})
+    };
+    let machine = |api: &TestApi| {
+        Machine::find(&api.state, &key)
+            .map(|it| (it.site.unwrap(), it.is_ingress_denied))
+            .unwrap()
+    };
+    let office = token(
+        &mut api,
+        json!({"role": "agent", "site": "office", "ingress": true}),
+    );
+    let shop = token(&mut api, json!({"role": "agent", "site": "shop"}));
+    api.own_ok("UseJoinToken", office.clone());
+    assert_eq!(machine(&api), ("office".to_owned(), false));
+    api.own_ok("UseJoinToken", shop);
+    assert!(
+        api.own("UseJoinToken", office).is_err(),
+        "the token is used up"
+    );
+    assert_eq!(machine(&api), ("shop".to_owned(), true));
+}
