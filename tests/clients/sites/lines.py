@@ -3,7 +3,18 @@
 import re
 import time
 
-from machines import BUSYBOX, OFFICE, Machine, found, guide, main, office, read_log, token, until
+from machines import (
+    BUSYBOX,
+    OFFICE,
+    Machine,
+    found,
+    guide,
+    main,
+    office,
+    read_log,
+    token,
+    until,
+)
 from shops import PAYLOAD, define, running
 
 STICKY = [{"name": "data", "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": True, "labels": {"quorate.sticky": "true"}}}]

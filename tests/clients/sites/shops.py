@@ -3,7 +3,19 @@
 import re
 import time
 
-from machines import BUSYBOX, HOME, OFFICE, Machine, found, guide, main, office, read_log, token, until
+from machines import (
+    BUSYBOX,
+    HOME,
+    OFFICE,
+    Machine,
+    found,
+    guide,
+    main,
+    office,
+    read_log,
+    token,
+    until,
+)
 
 PAYLOAD = "card-4242"
 NETWORK = {"awsvpcConfiguration": {"subnets": ["subnet-1"]}}
