@@ -139,8 +139,18 @@ def failures():
     volume(f"configure {VOLUME} consistency=stop")
     volume(f"backup {VOLUME}")
     assert container() != first
+    running = container()
     sh(f"docker rmi localhost:1/{NAME}")
-    refused(f"move {VOLUME}", "do not start")
+    refused(f"move {VOLUME}", "cannot pull the service's image")
+    assert container() == running
+
+    # The image disappears after the target has pulled it.
+    source = harness("pid", holder())
+    sh(f"docker tag quorate-test/busybox localhost:1/{NAME}; kill -STOP {source}")
+    job = volume(f"move {VOLUME} --detach")["id"]
+    until(lambda: described()["job"]["phase"] != "PENDING")
+    sh(f"docker rmi localhost:1/{NAME}; kill -CONT {source}")
+    refused(f"job {job}", "do not start")
     assert directory() == copy
 
 
