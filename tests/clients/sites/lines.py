@@ -73,7 +73,8 @@ def slow_line():
     office.sh("quorate service create till --daemon --task-definition till --rollback --constraint 'memberOf:attribute:quorate.site exists' --wait")
     (first,) = running(ecs, "till").values()
     image = push(hub, "till:2", 20)
-    assert "could not pull" in (said := office.sh(f"quorate deploy till --image {image}-missing", fails=True)) or "unable to pull" in said, said
+    define(ecs, "till", "v2", "host", f"{image}-missing", 8080)
+    assert "unable to pull" in (said := office.sh("quorate service update till --task-definition till --wait", fails=True)), said
     assert [one["taskArn"] for one in running(ecs, "till").values()] == [first["taskArn"]]
 
     office.sh("tc qdisc add dev shop-1 root tbf rate 6mbit burst 32k latency 200ms")

@@ -4,7 +4,7 @@ use quorate_client::Client;
 use quorate_responses::ecs;
 use serde_json::{Value, json};
 
-use super::stable::{DeploymentState, deployment_state, lacks_health};
+use super::stable::{DeploymentState, deployment_state, lacks_health, pull_failure};
 use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::{Typed, list_all};
@@ -129,7 +129,7 @@ impl Progress {
             self.detail += "; the old tasks have not stopped yet";
         }
         if failures > 0 {
-            self.detail = format!("{failures} of its tasks have failed: see `quorate logs {name}`");
+            self.detail = describe_failures(&self.service, failures);
         }
         if failures > 0 && now.running_count == 0 {
             let stopped = self.own_tasks(client, "STOPPED").await?;
@@ -161,4 +161,14 @@ impl Progress {
         }
         Ok(false)
     }
+}
+
+fn describe_failures(service: &ecs::Service, count: usize) -> String {
+    let of_tasks = || {
+        format!(
+            "{count} of its tasks have failed: see `quorate logs {}`",
+            service.service_name
+        )
+    };
+    pull_failure(service).map_or_else(of_tasks, str::to_owned)
 }

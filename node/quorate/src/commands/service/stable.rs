@@ -145,6 +145,14 @@ fn absent_machines(service: &ecs::Service) -> Option<&str> {
         .find(|it| it.contains(&text))
 }
 
+/// The event about an image that a machine could not pull in the latest deployment. No task and no log shows that failure.
+pub(super) fn pull_failure(service: &ecs::Service) -> Option<&str> {
+    let newest_first = service.events.iter().map(|it| it.message.as_str());
+    newest_first
+        .take_while(|it| !it.contains("is pulling the new images") && !it.contains("has started"))
+        .find(|it| it.contains("was unable to pull the new image"))
+}
+
 /// Explains why `deployment` will not complete: it was rolled back, it failed, or a newer deployment replaced it.
 fn failure_message(service: &ecs::Service, deployment: &ecs::Deployment) -> String {
     let listed = &service.deployments;
@@ -173,7 +181,8 @@ fn failure_message(service: &ecs::Service, deployment: &ecs::Deployment) -> Stri
         ),
         _ => "failed".to_owned(),
     };
-    let reason = failed.map_or_else(String::new, |it| format!(": {}", it.rollout_state_reason));
+    let reason = pull_failure(service).or(failed.map(|it| it.rollout_state_reason.as_str()));
+    let reason = reason.map_or_else(String::new, |it| format!(": {it}"));
     format!(
         "the deployment of {} {outcome}{reason}",
         short(&deployment.task_definition)
