@@ -67,15 +67,12 @@ pub(crate) async fn connect(node: &str) -> io::Result<TcpStream> {
     let Some(proxy) = proxy_for(node) else {
         return connect_directly(node).await;
     };
-    let tunnel = async {
-        let address = proxy.address()?;
-        let stream = connect_directly(&address).await;
-        let stream = stream.map_err(|error| {
-            io::Error::other(format!("the proxy {address} is not reachable ({error})"))
-        })?;
-        proxy.tunnel(stream, node).await
-    }
-    .await;
+    let tunnel = proxy
+        .tunnel(
+            node,
+            |address| async move { connect_directly(&address).await },
+        )
+        .await;
     let Err(error) = tunnel else {
         return tunnel;
     };

@@ -1,5 +1,6 @@
 //! Connections through an HTTP proxy with CONNECT, as `HTTPS_PROXY` and `NO_PROXY` ask for. TLS runs inside the tunnel.
 
+use std::fmt::Display;
 use std::future::ready;
 use std::io;
 use std::net::IpAddr;
@@ -104,12 +105,23 @@ impl HttpProxy {
         })
     }
 
-    /// Asks the proxy at the other end of `stream` to connect to `target`, a `HOST:PORT`.
+    /// Asks the proxy to connect to `target`, a `HOST:PORT`. `connect` opens the connection to the proxy's own `HOST:PORT`.
     ///
     /// # Errors
-    /// If the proxy refuses, or does not answer in time.
-    pub async fn tunnel(&self, stream: TcpStream, target: &str) -> io::Result<TcpStream> {
-        let proxy = self.intercept()?;
+    /// If the URL is invalid, or the proxy is unreachable, refuses, or does not answer in time.
+    pub async fn tunnel<F, E>(
+        &self,
+        target: &str,
+        connect: impl FnOnce(String) -> F,
+    ) -> io::Result<TcpStream>
+    where
+        F: Future<Output = Result<TcpStream, E>>,
+        E: Display,
+    {
+        let (proxy, address) = (self.intercept()?, self.address()?);
+        let stream = connect(address.clone()).await.map_err(|error| {
+            io::Error::other(format!("the proxy {address} is not reachable ({error})"))
+        })?;
         let mut stream = Some(TokioIo::new(stream));
         let connected = service_fn(move |_| {
             ready(
@@ -134,8 +146,7 @@ impl HttpProxy {
             Err(_) => "it does not answer",
         };
         Err(io::Error::other(format!(
-            "the proxy {} did not connect to {target}: {why}",
-            self.address()?
+            "the proxy {address} did not connect to {target}: {why}"
         )))
     }
 }
@@ -173,16 +184,11 @@ pub(crate) fn connector(direct: HttpConnector) -> Connector {
             let Some(proxy) = proxy else {
                 return Ok(direct.oneshot(uri).await?);
             };
-            let tunnel = async {
-                let address = proxy.address()?;
-                let stream = direct.oneshot(format!("http://{address}").parse()?).await;
-                let stream = stream
-                    .map_err(|error| format!("the proxy {address} is not reachable ({error})"))?;
-                Ok::<_, BoxError>(TokioIo::new(
-                    proxy.tunnel(stream.into_inner(), &target).await?,
-                ))
+            let connect = |address| async move {
+                let stream = direct.oneshot(format!("http://{address}").parse()?).await?;
+                Ok::<_, BoxError>(stream.into_inner())
             };
-            tunnel.await.map_err(|why| format!("{why}. The proxy comes from HTTPS_PROXY; to connect directly, add the host to NO_PROXY").into())
+            proxy.tunnel(&target, connect).await.map(TokioIo::new).map_err(|why| format!("{why}. The proxy comes from HTTPS_PROXY; to connect directly, add the host to NO_PROXY").into())
         }
     }))
 }

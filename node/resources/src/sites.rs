@@ -20,6 +20,10 @@ pub const METERED_ATTRIBUTE: &str = "quorate.metered";
 pub const PULL_CAPABILITY: &str = "quorate.capability.pull-first";
 /// The text after `(deployment ID)` in the service event that names the machines which a daemon's deployment has not reached.
 pub const ABSENT_EVENT: &str = "will reach these disconnected machines when they return:";
+/// The text of the service event with which the pulls of a deployment begin.
+pub const PULLING_EVENT: &str = "is pulling the new images before it stops the old tasks.";
+/// The text after `(service NAME)` in the service event about a failed pull.
+pub const PULL_FAILED_EVENT: &str = "was unable to pull the new image";
 /// The UDP port of WireGuard on every instance.
 pub const WIREGUARD_PORT: u16 = 6578;
 /// The seconds between the usage reports of an agent on a metered line.

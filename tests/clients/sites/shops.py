@@ -18,7 +18,6 @@ from machines import (
 )
 
 PAYLOAD = "card-4242"
-NETWORK = {"awsvpcConfiguration": {"subnets": ["subnet-1"]}}
 
 
 def head_office(init=None):
@@ -37,11 +36,11 @@ def shop(name, flags=""):
     return machine
 
 
-def define(ecs, family, version, mode="awsvpc", image=BUSYBOX, port=80, **more):
+def define(ecs, family, version, mode="awsvpc", image=BUSYBOX, port=80):
     """Registers a web server whose page is PAYLOAD, the version and its address. It writes a log line every second."""
     script = f"echo {PAYLOAD} {version} >/tmp/index.html; httpd -p {port} -h /tmp; while :; do echo {version} at $(date +%s); sleep 1; done"
     container = {"name": "main", "image": image, "memory": 32, "stopTimeout": 1, "command": ["sh", "-c", script], "portMappings": [{"containerPort": port}]}
-    ecs.register_task_definition(family=family, networkMode=mode, containerDefinitions=[container], **more)
+    ecs.register_task_definition(family=family, networkMode=mode, containerDefinitions=[container])
 
 
 def running(ecs, service):
@@ -51,16 +50,20 @@ def running(ecs, service):
     return {one["containerInstanceArn"].split("/")[-1]: one for one in tasks if one["lastStatus"] == "RUNNING"}
 
 
+def till_address(ecs, machine):
+    return running(ecs, "till")[machine.instance_id()]["containers"][0]["networkInterfaces"][0]["privateIpv4Address"]
+
+
 def tills(ecs, shops):
     """Runs the daemon `till` in every shop, and returns the addresses of its tasks."""
     define(ecs, "till", "v1")
     office.sh(guide("quorate service create till") + " --subnet subnet-1")
-    tasks = until("the tills", lambda: (tasks := running(ecs, "till")) and len(tasks) == len(shops) and tasks)
-    return [tasks[one.instance_id()]["containers"][0]["networkInterfaces"][0]["privateIpv4Address"] for one in shops]
+    until("the tills", lambda: len(running(ecs, "till")) == len(shops))
+    return [till_address(ecs, one) for one in shops]
 
 
 def resolve(machine, name):
-    subnet = next(one["value"] for one in machine.attributes if one["name"] == "quorate.task-network")
+    subnet = next(one["value"] for one in machine.instance()["attributes"] if one["name"] == "quorate.task-network")
     return machine.attempt(f"dig +short +time=1 +tries=1 @{subnet.replace('.0/24', '.1')} {name}").stdout.split()
 
 
@@ -85,7 +88,6 @@ def encrypted():
     first, second = tills(ecs, [one, two])
     for machine, address in [(one, second), (two, first), (hub, first)]:
         until(f"{machine.name} reaches {address}", lambda machine=machine, address=address: machine.page(address) == f"{PAYLOAD} v1")
-    one.attributes = one.instance()["attributes"]
     assert resolve(one, "till.default.internal") == [first]
     assert "No problems found" in office.sh(guide("quorate network check"))
     assert re.search(r"shop-2 +shop-2 +\S+ +yes +till:1", office.sh(guide("quorate instance ls")))
@@ -119,7 +121,7 @@ def second_day():
     assert hub.page(hub.address) and PAYLOAD.encode() not in end_capture()
     assert [one["taskArn"] for one in running(ecs, "web").values()] == [one["taskArn"] for one in before.values()]
 
-    # A second join moves the machine, and keeps its attributes. A used token does not move it back.
+    # A second join moves the machine, and keeps its attributes. The used token does not move another machine.
     hub.stop_agent()
     used = token("quorate token create --site office --ingress")
     hub.run_agent(f"quorate join {used}", "--attribute rack=7")
@@ -144,11 +146,10 @@ def outage():
     until("the first relay", hub.is_connected)
     spare, one, two = Machine("spare", has_nat=False), shop("shop-1"), shop("shop-2")
     spare.run_agent(f"quorate join {token()}")
-    first, second = tills(ecs, [one, two])
+    tills(ecs, [one, two])
     office.sh("quorate service expose till; quorate service update till --wait")
     image = hub.sh(f"quorate image push {BUSYBOX} --as till:2").split()[-1]
-    first, second = (running(ecs, "till")[it.instance_id()]["containers"][0]["networkInterfaces"][0]["privateIpv4Address"] for it in [one, two])
-    one.attributes = one.instance()["attributes"]
+    first = till_address(ecs, one)
 
     one.set_uplink(False)
     one.cut_power()
@@ -164,7 +165,7 @@ def outage():
     until("the shop has the new revision", lambda: len(re.findall(r"yes +till:2\n?", office.sh("quorate instance ls"))) == 2 and len(running(ecs, "till")) == 2)
     until("the logs of the outage", lambda: re.search(f"v1 at ({written_offline}|{written_offline + 1})", office.sh("quorate logs " + stopped_task(ecs, one))))
 
-    second = running(ecs, "till")[two.instance_id()]["containers"][0]["networkInterfaces"][0]["privateIpv4Address"]
+    second = till_address(ecs, two)
     until("the shops reach each other", lambda: one.page(second))
     hub.cut_power()
     until("the second relay", lambda: one.page(second), 60)

@@ -1,5 +1,7 @@
 //! Records the pulls that precede the stop of a task. A failed pull counts as a failed task of its deployment.
 
+use quorate_resources::sites::PULL_FAILED_EVENT;
+
 use super::Applier;
 use crate::command::{NewEvent, PullReport, Rejection, Reply};
 use crate::state::SuccessorPull;
@@ -34,7 +36,7 @@ impl Applier<'_> {
             self.add_failure(&mut service, report.deployment);
             if report.attempt == 0 {
                 let message = format!(
-                    "(service {}) was unable to pull the new image on (container-instance {}), so (task {}) keeps running: {error}",
+                    "(service {}) {PULL_FAILED_EVENT} on (container-instance {}), so (task {}) keeps running: {error}",
                     service.key.name, task.instance, task.id
                 );
                 self.record_event(

@@ -134,6 +134,16 @@ fn task_roles<'a>(dispatcher: &'a Dispatcher, state: &'a State) -> TaskRoles<'a>
 }
 
 /// The values of the secrets that the container's definition names, by reference.
+/// The reference in `repositoryCredentials` of the task's container at `place`, or null.
+fn registry_secret(state: &State, task: &Task, place: usize) -> Value {
+    let definition = state
+        .definition(&task.definition)
+        .map(|it| Value::Object(it.document.object()))
+        .unwrap_or_default();
+    definition["containerDefinitions"][place]["repositoryCredentials"]["credentialsParameter"]
+        .clone()
+}
+
 fn secrets(
     dispatcher: &Dispatcher,
     state: &State,
@@ -164,18 +174,11 @@ fn secrets(
             "unable to retrieve secret {reference}: {error}"
         ))),
     };
-    let is_for_registry = |reference: &&String| {
-        let definition = state
-            .definition(&task.definition)
-            .map(|it| Value::Object(it.document.object()))
-            .unwrap_or_default();
-        definition["containerDefinitions"][place.unwrap_or(0)]["repositoryCredentials"]["credentialsParameter"]
-            == **reference
-    };
+    let only = is_for_pull.then(|| registry_secret(state, task, place.unwrap_or(0)));
     features
         .secrets
         .iter()
-        .filter(|it| !is_for_pull || is_for_registry(it))
+        .filter(|it| only.as_ref().is_none_or(|only| only == *it))
         .map(resolve)
         .collect()
 }

@@ -16,7 +16,8 @@ use crate::state::{Deployment, Instance, InstanceStatus, Rollout, Task};
 const LAST_AGAIN_MS: u64 = 5_000;
 /// A deployment completes without an instance that has been disconnected for this long. A change of node takes less.
 const ABSENT_AFTER_MS: u64 = 15_000;
-/// The same, if most instances are disconnected. The cause may be a short outage at the nodes, and completion ends the circuit breaker.
+/// Replaces [`ABSENT_AFTER_MS`] if most instances are disconnected. That may be only a short outage of the nodes' uplink, and the
+/// circuit breaker does not protect the instances that return after the deployment has completed.
 const MOST_ABSENT_AFTER_MS: u64 = 300_000;
 /// How often a deployment in progress checks for disconnected instances. A disconnect does not make a service due.
 const ABSENT_POLL_MS: u64 = 10_000;

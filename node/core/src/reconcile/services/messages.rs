@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_resources::sites::ABSENT_EVENT;
+use quorate_resources::sites::{ABSENT_EVENT, PULLING_EVENT};
 
 use super::launch::closeness;
 use super::plan::Plan;
@@ -185,10 +185,7 @@ pub(super) fn pulling(service_view: &ServiceView<'_>, task: &Task) -> (Topic, St
                 task.id, task.instance
             ),
         ),
-        None => (
-            Topic::Pulling,
-            "is pulling the new images before it stops the old tasks.".to_owned(),
-        ),
+        None => (Topic::Pulling, PULLING_EVENT.to_owned()),
     };
     (topic, of(service_view, text))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_resources::sites::ABSENT_EVENT;
+use quorate_resources::sites::{ABSENT_EVENT, PULL_FAILED_EVENT, PULLING_EVENT};
 use quorate_responses::{WithJson, admin, ecs};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -149,8 +149,8 @@ fn absent_machines(service: &ecs::Service) -> Option<&str> {
 pub(super) fn pull_failure(service: &ecs::Service) -> Option<&str> {
     let newest_first = service.events.iter().map(|it| it.message.as_str());
     newest_first
-        .take_while(|it| !it.contains("is pulling the new images") && !it.contains("has started"))
-        .find(|it| it.contains("was unable to pull the new image"))
+        .take_while(|it| !it.contains(PULLING_EVENT) && !it.contains("has started"))
+        .find(|it| it.contains(PULL_FAILED_EVENT))
 }
 
 /// Explains why `deployment` will not complete: it was rolled back, it failed, or a newer deployment replaced it.
