@@ -13,6 +13,8 @@ use super::{Cluster, ClusterError, POLL_PAUSE};
 
 /// The number of log lines shown when a member fails.
 const LOG_TAIL_LINES: usize = 15;
+/// The number of lines shown of the first panic in a log.
+const PANIC_LINES: usize = 30;
 
 /// The timeout of one status query. Callers retry, or query another node.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -115,7 +117,15 @@ impl Cluster {
             .and_then(|member| fs::read_to_string(member.log()).ok())
             .unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
+        // A backtrace is longer than the tail, and the first panic is the cause of later ones.
+        let tail = lines.len().saturating_sub(LOG_TAIL_LINES);
+        let panic = lines[..tail]
+            .iter()
+            .position(|line| line.contains("panicked at"));
+        let first_panic = panic.map(|at| &lines[at..tail.min(at + PANIC_LINES)]);
+        [first_panic.unwrap_or_default(), &lines[tail..]]
+            .concat()
+            .join("\n")
     }
 
     /// Describes why the cluster is not ready, or returns `None` if it is ready.
