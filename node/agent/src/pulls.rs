@@ -72,6 +72,7 @@ fn begin<R: Runtime>(launcher: Arc<Launcher<R>>, successor: Assignment) -> Runni
 async fn pull<R: Runtime>(launcher: &Launcher<R>, successor: Assignment) -> Result<(), String> {
     let (_, task) = assigned::parse(successor, "").map_err(|error| error.to_string())?;
     for mut spec in task.containers.into_values() {
+        spec.resolved.is_for_successor = true;
         launcher
             .provide_image(&mut spec)
             .await

@@ -252,6 +252,8 @@ pub struct Resolved {
     pub log_options: Option<BTreeMap<String, String>>,
     /// From `repositoryCredentials`.
     pub login: Option<RegistryLogin>,
+    /// The image is pulled in advance, for the task that will replace the task in the tag.
+    pub is_for_successor: bool,
 }
 
 /// The dedicated loopback address from which the engine pulls the cluster's images. It identifies those images by name.

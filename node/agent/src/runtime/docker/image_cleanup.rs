@@ -10,17 +10,20 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::Docker;
+use super::{Docker, labels};
+
 use super::api::{ListContainersOptionsBuilder, failed, is_status};
 use crate::clock;
 use crate::config::PullBehavior;
-use crate::runtime::RuntimeError;
+use crate::runtime::{Key, RuntimeError};
 
 /// The longest pause between cleanup rounds. A shorter `image-cleanup-age` shortens the pause.
 const ROUND_EVERY: Duration = Duration::from_secs(60);
 const ROUND_EVERY_LEAST: Duration = Duration::from_secs(1);
 /// Under disk pressure an image is kept this long, so that it is not removed between its pull and the creation of its container.
 const AGE_UNDER_PRESSURE: Duration = Duration::from_secs(120);
+/// How long an image stays reserved for a task of another machine, whose volumes are being moved here.
+const RESERVED_FOR_MOVE_MS: i64 = 7 * 86_400_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -30,6 +33,24 @@ struct Record {
     /// The image was on this machine before the agent pulled it, so it is never removed.
     is_foreign: bool,
     last_used_ms: i64,
+    /// The containers whose successors will use the image, as `TASK/CONTAINER`. The value is the time of the pull, until the task is
+    /// seen on this machine.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    reserved_for: BTreeMap<String, Option<i64>>,
+}
+
+impl Record {
+    /// Ends the reservations of tasks that have left this machine, and those of moves that are over.
+    fn release(&mut self, local_tasks: &BTreeSet<String>, is_in_use: bool, now_ms: i64) {
+        self.reserved_for.retain(|container, pulled_ms| {
+            let task = container.split('/').next().unwrap_or_default();
+            if local_tasks.contains(task) {
+                *pulled_ms = None;
+                return true;
+            }
+            pulled_ms.is_some_and(|it| !is_in_use && now_ms - it < RESERVED_FOR_MOVE_MS)
+        });
+    }
 }
 
 /// The images that this agent pulled, by id. Kept in `images.json` in the data directory.
@@ -82,6 +103,20 @@ impl PulledImages {
         }
     }
 
+    /// Keeps the image for the successor of `container`, whose task is stopped only because this machine has the image. The
+    /// container's earlier reservation ends.
+    pub(super) fn reserve(&self, id: &str, container: &Key, now_ms: i64) {
+        let name = format!("{}/{}", container.task, container.container);
+        let mut records = self.records.lock();
+        for record in records.values_mut() {
+            record.reserved_for.remove(&name);
+        }
+        if let Some(record) = records.get_mut(id) {
+            record.reserved_for.insert(name, Some(now_ms));
+        }
+        self.save(&records);
+    }
+
     fn save(&self, records: &BTreeMap<String, Record>) {
         let bytes = serde_json::to_vec(records).expect("records are strings and numbers");
         if let Err(error) = quorate_files::write_private(&self.path, &bytes) {
@@ -89,12 +124,19 @@ impl PulledImages {
         }
     }
 
-    /// Marks the images in use, and returns the others, least recently used first.
-    fn unused(&self, in_use: &BTreeSet<String>, now_ms: i64) -> Vec<(String, Record)> {
+    /// Marks the images that are in use or reserved, and returns the others, least recently used first.
+    fn unused(
+        &self,
+        in_use: &BTreeSet<String>,
+        local_tasks: &BTreeSet<String>,
+        now_ms: i64,
+    ) -> Vec<(String, Record)> {
         let mut records = self.records.lock();
         let mut unused = Vec::new();
         for (id, record) in records.iter_mut().filter(|(_, record)| !record.is_foreign) {
-            if in_use.contains(id) {
+            let was_reserved = !record.reserved_for.is_empty();
+            record.release(local_tasks, in_use.contains(id), now_ms);
+            if in_use.contains(id) || was_reserved {
                 record.last_used_ms = now_ms;
             } else {
                 unused.push((id.clone(), record.clone()));
@@ -140,12 +182,16 @@ impl Docker {
             .list_containers(Some(options))
             .await
             .map_err(failed("list containers"))?;
+        let local_tasks = containers
+            .iter()
+            .filter_map(|one| one.labels.as_ref()?.get(labels::TASK).cloned())
+            .collect();
         let in_use = containers
             .into_iter()
             .filter_map(|one| one.image_id)
             .collect();
         let now_ms = clock::wall_ms();
-        for (id, record) in self.pulled_images.unused(&in_use, now_ms) {
+        for (id, record) in self.pulled_images.unused(&in_use, &local_tasks, now_ms) {
             if is_due(
                 now_ms - record.last_used_ms,
                 self.config.image_cleanup_age.duration(),
@@ -213,6 +259,39 @@ mod tests {
     }
 
     #[test]
+    fn an_image_for_a_successor_is_kept_until_its_task_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("images.json");
+        let key = |task: u128| Key {
+            task: crate::runtime::TaskId::parse(&format!("{task:032x}")).unwrap(),
+            container: "app".to_owned(),
+        };
+        let images = PulledImages::load(path.clone());
+        for (id, task) in [("abandoned", 1), ("next", 1), ("moved", 2)] {
+            images.note_use(id, Some((id, true)));
+            images.reserve(id, &key(task), 0);
+        }
+        let images = PulledImages::load(path);
+        let unused = |tasks: &[u128], now_ms| {
+            let tasks = tasks.iter().map(|it| key(*it).task.to_string()).collect();
+            let unused = images.unused(&BTreeSet::new(), &tasks, now_ms);
+            BTreeSet::from_iter(unused.into_iter().map(|(id, _)| id))
+        };
+        let ids = |ids: &[&str]| ids.iter().map(|it| (*it).to_owned()).collect();
+        assert_eq!(unused(&[1], 1), ids(&["abandoned"]));
+        // The round that ends a reservation still counts as a use.
+        assert_eq!(unused(&[1], RESERVED_FOR_MOVE_MS), ids(&["abandoned"]));
+        assert_eq!(
+            unused(&[], RESERVED_FOR_MOVE_MS),
+            ids(&["abandoned", "moved"])
+        );
+        assert_eq!(
+            unused(&[], RESERVED_FOR_MOVE_MS),
+            ids(&["abandoned", "moved", "next"])
+        );
+    }
+
+    #[test]
     fn only_unused_images_that_this_agent_brought_are_candidates() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("images.json");
@@ -221,7 +300,8 @@ mod tests {
             images.note_use(id, Some((id, is_new)));
         }
         images.note_use("local", None);
-        let unused = PulledImages::load(path).unused(&["used".to_owned()].into(), 0);
+        let unused =
+            PulledImages::load(path).unused(&["used".to_owned()].into(), &BTreeSet::new(), 0);
         assert_eq!(
             unused.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>(),
             ["unused"]

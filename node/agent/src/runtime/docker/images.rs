@@ -129,6 +129,10 @@ impl Docker {
         let is_new = before.is_none_or(|before| before.id != found.id);
         self.pulled_images
             .note_use(id(&found), pull_ms.map(|_| (image, is_new)));
+        if spec.resolved.is_for_successor {
+            self.pulled_images
+                .reserve(id(&found), &spec.tag.key, clock::wall_ms());
+        }
         let known = || digests(&found).filter(|_| is_from_registry(&found));
         let own = known()
             .find(|(name, _)| reference::familiar_name(name) == reference::familiar_name(image));

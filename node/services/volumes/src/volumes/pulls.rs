@@ -41,7 +41,11 @@ fn awaited<'a>(state: &'a State, job: &Job) -> Vec<(&'a Task, DeploymentId)> {
         .filter(|task| task.desired == DesiredStatus::Running);
     running
         .filter_map(with_deployment)
-        .filter(|(task, deployment)| !task.has_pulled(*deployment, target.id))
+        .filter(|(task, deployment)| {
+            // The target may have deleted what it pulled for an earlier job.
+            let pull = task.pull_of(*deployment, target.id);
+            pull.is_none_or(|it| it.error.is_some() || it.ended_at < job.since)
+        })
         .collect()
 }
 
