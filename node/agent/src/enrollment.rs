@@ -54,9 +54,20 @@ pub(crate) struct Enrollment {
     request: CertifyRequest,
 }
 
-/// Has a node certify this machine's key, so that an agent with these settings starts without a token. Returns a warning if the
-/// cluster encrypts its task network and the machine cannot take part.
-pub async fn join(config: &Config, token: &JoinToken) -> Result<Option<&'static str>, AgentError> {
+/// What a node has answered to `quorate join`.
+#[derive(Debug)]
+pub struct JoinOutcome {
+    /// The site that the machine's token named. It overrides the attribute in the settings.
+    pub site: Option<String>,
+    /// Why the machine cannot take part in the cluster's encrypted task network.
+    pub network_problem: Option<&'static str>,
+}
+
+/// Has a node certify this machine's key, so that an agent with these settings starts without a token.
+///
+/// # Errors
+/// If the settings are invalid, no node answers, or the token is refused.
+pub async fn join(config: &Config, token: &JoinToken) -> Result<JoinOutcome, AgentError> {
     crate::start::check(config)?;
     crate::dial::use_proxy(config);
     let configured = config
@@ -102,10 +113,17 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<Option<&'static 
         ));
         while let Some((address, result)) = attempts.next().await {
             match result {
-                Ok(Ok((reply, _))) if reply.encrypts_network => {
-                    return Ok(network::encryption_problem(config).await);
+                Ok(Ok((reply, _))) => {
+                    let network_problem = match reply.encrypts_network {
+                        true => network::encryption_problem(config).await,
+                        false => None,
+                    };
+                    let site = Some(reply.site).filter(|it| !it.is_empty());
+                    return Ok(JoinOutcome {
+                        site,
+                        network_problem,
+                    });
                 }
-                Ok(Ok(_)) => return Ok(None),
                 Ok(Err(status)) if status.code() == Code::PermissionDenied => {
                     return Err(AgentError::Refused(status.message().to_owned()));
                 }

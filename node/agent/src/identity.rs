@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_proto::agent::{Claim, Superseded};
+use quorate_proto::agent::{Claim, Removals, Superseded};
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
@@ -178,6 +178,9 @@ struct Record {
     /// The Raft clusters that a recovery has replaced, each with its proof.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     superseded: BTreeMap<String, String>,
+    /// The ids of the instances that were removed from the cluster, and the proof of that list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    removals: Option<(Vec<String>, String)>,
     #[serde(default)]
     claim: StoredClaim,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,6 +237,7 @@ impl Identity {
             nodes: Nodes::default(),
             runtime: None,
             superseded: BTreeMap::new(),
+            removals: None,
             claim: StoredClaim::default(),
             duplicate: None,
             local_node_port: None,
@@ -342,6 +346,20 @@ impl Identity {
         } else {
             self.save()
         }
+    }
+
+    /// The removed instances, which the agent shows to a cluster that may have been restored.
+    pub(crate) fn removals(&self) -> Option<Removals> {
+        let (instance_ids, proof) = self.record.removals.clone()?;
+        Some(Removals {
+            instance_ids,
+            proof,
+        })
+    }
+
+    pub(crate) fn note_removals(&mut self, removals: Removals) {
+        self.record.removals = Some((removals.instance_ids, removals.proof));
+        self.save_or_warn();
     }
 
     /// The runtime that was recorded.

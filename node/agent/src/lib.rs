@@ -63,7 +63,7 @@ pub use config::{
 };
 pub use connect::{Connect, Wire};
 pub use dial::reach_node;
-pub use enrollment::{first_nodes, join};
+pub use enrollment::{JoinOutcome, first_nodes, join};
 pub use hooks::HookRunner;
 pub use host::Host;
 pub use identity::{Boot, Identity, IdentityStore};

@@ -1388,6 +1388,9 @@ pub struct Register {
     /// as in Heartbeat
     #[prost(uint64, tag = "17")]
     pub round_trip_ms: u64,
+    /// the last list from a Heartbeat
+    #[prost(message, optional, tag = "18")]
+    pub removals: ::core::option::Option<Removals>,
 }
 /// Distinguishes an agent from a clone with a copy of its identity. An agent makes a new claim when its boot, directory or address changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1422,6 +1425,14 @@ pub struct Challenge {
 pub struct Superseded {
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub proof: ::prost::alloc::string::String,
+}
+/// Deregistered instances, and a MAC of the list by the key file. A cluster that was restored from an older backup deregisters them again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Removals {
+    #[prost(string, repeated, tag = "1")]
+    pub instance_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "2")]
     pub proof: ::prost::alloc::string::String,
 }
@@ -1811,6 +1822,9 @@ pub struct Heartbeat {
     pub peers_without_handshake: ::prost::alloc::vec::Vec<
         ::prost::alloc::string::String,
     >,
+    /// from the node, when the list has changed; the agent stores it
+    #[prost(message, optional, tag = "21")]
+    pub removals: ::core::option::Option<Removals>,
 }
 /// Pull the images of the task that will replace a running task. `successor` has the running task's id, and only what a pull needs.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -32,6 +32,9 @@ pub struct CertifyReply {
     /// the task network needs WireGuard
     #[prost(bool, tag = "6")]
     pub encrypts_network: bool,
+    /// the site that the machine's token named, if any
+    #[prost(string, tag = "7")]
+    pub site: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteRequest {

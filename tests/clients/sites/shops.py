@@ -171,6 +171,26 @@ def outage():
     until("the second relay", lambda: one.page(second), 60)
 
 
+def restored():
+    """A machine that was removed after the backup stays out of the restored cluster. A token's site overrides the attribute."""
+    ecs, hub = head_office()
+    stolen = shop("shop-1", "--attribute quorate.site=elsewhere")
+    until("both machines", lambda: hub.is_connected() and stolen.is_connected())
+    assert "quorate.site=elsewhere is not applied" in read_log("shop-1") and "joined as an agent at the site shop-1" in read_log("shop-1")
+    office.sh("quorate backup save before.backup")
+    removed = stolen.instance_id()
+    stolen.stop_agent()
+    office.sh(guide("quorate instance remove").replace("INSTANCE", removed))
+    until("the relay stores the removal", lambda: removed in (HOME / "hub/agent/identity.json").read_text())
+
+    office.sh("pkill -9 -f 'quorate [i]nit'; quorate backup restore before.backup --key-file node1/secret.key --data-dir node2")
+    office.start("node2", "exec quorate server --config node1/node.toml --data-dir node2 --key-file node1/secret.key")
+    until("the restored cluster", lambda: not office.attempt("quorate instance ls").returncode and hub.is_connected())
+    stolen.run_agent()
+    until("the refusal", lambda: "was removed from the cluster" in read_log("shop-1"))
+    assert ecs.describe_container_instances(containerInstances=[removed])["containerInstances"][0]["status"] == "INACTIVE"
+
+
 def stopped_task(ecs, machine):
     arns = ecs.list_tasks(containerInstance=machine.instance_id(), desiredStatus="STOPPED")["taskArns"]
     return max(ecs.describe_tasks(tasks=arns)["tasks"], key=lambda task: task["createdAt"])["taskArn"]
@@ -192,4 +212,4 @@ def metered():
 
 
 if __name__ == "__main__":
-    main({"encrypted": encrypted, "second_day": second_day, "outage": outage, "metered": metered})
+    main({"encrypted": encrypted, "second_day": second_day, "outage": outage, "restored": restored, "metered": metered})

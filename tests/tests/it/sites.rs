@@ -23,6 +23,11 @@ fn slow_a_running_cluster_turns_encryption_on_and_names_a_peer_without_a_handsha
 }
 
 #[test]
+fn slow_a_removed_machine_stays_out_after_a_restore() {
+    check("sites/shops.py", "restored");
+}
+
+#[test]
 fn slow_a_shop_serves_without_uplink_and_catches_up_and_a_second_relay_takes_over() {
     check("sites/shops.py", "outage");
 }

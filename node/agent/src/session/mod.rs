@@ -485,6 +485,7 @@ impl Session {
             dynamic_port_last: ports.map_or(0, |range| range.last().into()),
             accepts_pieces: true,
             superseded: self.identity.superseded(),
+            removals: self.identity.removals(),
             network,
             raft_cluster_id: raft_cluster.unwrap_or_default().to_owned(),
         })

@@ -198,7 +198,10 @@ impl Session {
         }
     }
 
-    fn take_heartbeat(&self, heartbeat: wire::Heartbeat, stream: &mut InFlight) {
+    fn take_heartbeat(&mut self, heartbeat: wire::Heartbeat, stream: &mut InFlight) {
+        if let Some(removals) = heartbeat.removals {
+            self.identity.note_removals(removals);
+        }
         stream.hook = heartbeat.hook;
         (self.pulls)(stream.pull_orders.insert(heartbeat.pull_orders));
         let before = stream.volume_steps.replace(heartbeat.volume_steps);

@@ -247,6 +247,10 @@ impl Applier<'_> {
         instance.awaits_volume_report = false;
         instance.network = None;
         self.mark_disconnected(&mut instance);
+        // Agents store only the newest removals, and this time orders them.
+        if self.state.version() >= crate::StateVersion::SITES {
+            instance.connection_changed_at = self.now;
+        }
         let (incarnation, cluster) = (instance.incarnation, instance.cluster.clone());
         self.put_instance(instance);
         self.mark_followers_due(&cluster);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
 use quorate_pki::{JoinToken, MachineRole};
-use quorate_resources::sites::NetworkConfiguration;
+use quorate_resources::sites::{NetworkConfiguration, SITE_ATTRIBUTE};
 use quorate_responses::admin;
 use quorate_server::{Config, FIRST_ACCESS_KEY, FIRST_TOKENS, ServerError};
 use serde::Serialize;
@@ -539,10 +539,11 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
     if joined.is_err() && was_running {
         Unit::AGENT.systemctl("start")?;
     }
-    let warning = joined.map_err(|error| {
+    let joined = joined.map_err(|error| {
         Failure::with_code(error.exit_code(), "this machine has not joined").because(error)
     })?;
-    warning.into_iter().for_each(warn);
+    joined.network_problem.into_iter().for_each(warn);
+    let site = site_of(joined.site, config.attributes.get(SITE_ATTRIBUTE));
     let is_from_file = config.nodes != quorate_agent::Config::default().nodes
         && !setup.given.contains_key("nodes");
     if is_from_file && !token.addresses.iter().any(|it| config.nodes.contains(it)) {
@@ -567,7 +568,9 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
         })?;
     }
     print(&format!(
-        "This machine has joined as an agent.\n{}\n",
+        "This machine has joined as an agent{}.\n{}\n",
+        site.map(|it| format!(" at the site {it}"))
+            .unwrap_or_default(),
         setup.running(&Unit::AGENT, &file)
     ))?;
     if setup.is_packaged {
@@ -575,6 +578,17 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
     } else {
         agent::serve(Given::here(&args, setup.file)).await
     }
+}
+
+/// The machine's site. Warns if the token's site overrides `own`, the site in the agent's attributes.
+fn site_of(of_token: Option<String>, own: Option<&String>) -> Option<String> {
+    if let Some((site, own)) = of_token.as_ref().zip(own).filter(|(site, own)| site != own) {
+        warn(&format!(
+            "the attribute {SITE_ATTRIBUTE}={own} is not applied, because a join token has put this machine at the site {site}. \
+To change the site, join with a token from: quorate token create --site {own}"
+        ));
+    }
+    of_token.or(own.cloned())
 }
 
 /// The file in which the first node leaves its join tokens.

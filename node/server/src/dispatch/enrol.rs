@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::messages::refused;
 use super::submit::{Settled, item, submit};
-use super::{Dispatcher, claims, identity, network, registration};
+use super::{Dispatcher, claims, identity, network, registration, removals};
 use crate::entropy;
 
 /// How long a registration may take. It is long enough for an election, and shorter than the five seconds that agents wait for `Welcome`.
@@ -36,6 +36,8 @@ pub(super) struct Enrolled {
     pub(super) has_claim: bool,
     /// The round-trip time that the agent last reported.
     pub(super) round_trip_ms: u64,
+    /// The proof of the list of removed instances that the agent has.
+    pub(super) removals_proof: String,
 }
 
 /// Registers an agent. On return this node's state has the registration.
@@ -48,13 +50,16 @@ pub(super) async fn enrol(
     identity::check_not_founded_again(dispatcher, &register.raft_cluster_id)?;
     let (accepts_pieces, offer) = (register.accepts_pieces, register.network.take());
     let claim = register.claim.take();
+    let shown = register.removals.take().unwrap_or_default();
     let round_trip_ms = register.round_trip_ms;
     let fresh = entropy::mint().instance();
     let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
     identity::check_not_drill(&new, key, &dispatcher.consensus.state())?;
-    identity::bind(&mut new, key, &dispatcher.consensus.state())?;
     let deadline = Instant::now() + ENROL_TIMEOUT;
+    let repeated = removals::repeat(&shown, &dispatcher.consensus.state(), &dispatcher.keychain);
+    commit_any(dispatcher, repeated, deadline).await?;
+    identity::bind(&mut new, key, &dispatcher.consensus.state())?;
     // A node that is behind must not leave out the claim, and so let a clone in.
     if claim.is_some() && dispatcher.consensus.state().version() < StateVersion::CLAIMS {
         // Otherwise the first agents of a new cluster would have to register twice.
@@ -93,18 +98,15 @@ pub(super) async fn enrol(
     let (id, incarnation) = commit(dispatcher, command, new.id, deadline).await?;
     // This node may have been behind when it checked first.
     check_own(dispatcher, key, new.id, id)?;
-    if let Some(command) = quorate_api::restoration::activation(&dispatcher.consensus.state(), id) {
-        // A rejection means that another agent's registration has activated the cluster.
-        submit(&dispatcher.consensus, item(command), deadline)
-            .await
-            .map_err(|error| unsettled(&error))?;
-    }
+    let activation = quorate_api::restoration::activation(&dispatcher.consensus.state(), id);
+    commit_any(dispatcher, Vec::from_iter(activation), deadline).await?;
     Ok(Enrolled {
         is_certified: key.is_some(),
         awaited_version: awaits_network_version
             .then_some(StateVersion::NETWORK)
             .or(awaits_claims.then_some(StateVersion::CLAIMS)),
         has_claim: claim.is_some(),
+        removals_proof: shown.proof,
         round_trip_ms,
         instance: id,
         session: new.session,
@@ -112,6 +114,20 @@ pub(super) async fn enrol(
         incarnation,
         accepts_pieces,
     })
+}
+
+/// Commits commands that any agent's registration may cause. A rejection means that another registration was first.
+async fn commit_any(
+    dispatcher: &Dispatcher,
+    commands: Vec<Command>,
+    deadline: Instant,
+) -> Result<(), Refused> {
+    for command in commands {
+        submit(&dispatcher.consensus, item(command), deadline)
+            .await
+            .map_err(|error| unsettled(&error))?;
+    }
+    Ok(())
 }
 
 /// Refuses an agent whose registration resolved to `id`, if that instance belongs to another agent.

@@ -17,6 +17,7 @@ mod network;
 mod pulls;
 mod redaction;
 mod registration;
+mod removals;
 mod report;
 mod report_queue;
 mod requests;
@@ -73,6 +74,7 @@ struct Dispatcher {
     roster: Roster,
     network: NetworkSettings,
     heartbeat: crate::heartbeats::FleetInterval,
+    removals: removals::RemovalCache,
     endpoints: endpoints::Feed,
     streams: Arc<Semaphore>,
     /// The runtime that conversations run on. The gRPC service itself is served from Raft's runtime.
@@ -109,6 +111,7 @@ impl Dispatch {
             roster: Roster::default(),
             network: policy.network,
             heartbeat: crate::heartbeats::FleetInterval::new(policy.lost_after_ms),
+            removals: removals::RemovalCache::default(),
             endpoints: endpoints::Feed::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             runtime: Handle::current(),

@@ -197,6 +197,7 @@ impl MachineService {
             chain: chain.iter().map(|one| one.to_vec()).collect(),
             authorities: authorities.trusted_fingerprints(),
             cluster: machine.cluster.to_string(),
+            site: machine.site.unwrap_or_default(),
             encrypts_network: self.0.consensus.state().encrypts_network(),
             is_large_fleet: heartbeats::interval(&self.0.consensus.state()) > heartbeats::SHORTEST,
         })

@@ -7,7 +7,7 @@ use futures::future::FusedFuture as _;
 use quorate_api::admin::record_network_check;
 use quorate_api::fleet::hooks;
 use quorate_core::{Command, State};
-use quorate_proto::agent::Heartbeat;
+use quorate_proto::agent::{Heartbeat, Removals};
 
 use super::{EndReason, Session, commit, item};
 use crate::dispatch::{balancing, claims, machine, network, pulls};
@@ -67,6 +67,7 @@ impl Session {
         // A change of the public addresses wakes no session.
         self.send_nodes(&state).await?;
         let reply = self.slow_down();
+        let removals = self.new_removals(&state);
         self.send(Heartbeat {
             sent_ms: heartbeat.sent_ms,
             cluster_time_ms: self.cluster_time_ms(),
@@ -75,9 +76,21 @@ impl Session {
             volume_steps: jobs.steps,
             expects_volume_step: jobs.expects_step,
             pull_orders,
+            removals,
             ..reply
         })
         .await
+    }
+
+    /// The list of removed instances, if the agent does not have it yet.
+    fn new_removals(&mut self, state: &State) -> Option<Removals> {
+        let known = &mut self.me.removals_proof;
+        let removals =
+            self.dispatcher
+                .removals
+                .newer_than(known, state, &self.dispatcher.keychain)?;
+        known.clone_from(&removals.proof);
+        Some(removals)
     }
 
     /// Ends the session if the agent has to register again.
