@@ -260,3 +260,17 @@ need_nomad() {
     export QUORATE_NOMAD="$cache/nomad/bin/nomad"
     [ -x "$QUORATE_NOMAD" ] || micromamba create -q -y -p "$cache/nomad" -c conda-forge nomad=1.11 >&2 || fail "Nomad could not be installed with micromamba"
 }
+
+# Airflow, Dagster and Prometheus, whose own code runs against a cluster in `tests/run --full`.
+need_ecs_clients() {
+    local home="$cache/ecs-clients" what='apache-airflow==3.4.1 apache-airflow-providers-amazon==9.43.0 dagster-aws==0.29.27'
+    if [ "$(cat "$home/what" 2>/dev/null)" != "$what" ]; then
+        echo "installing Prometheus and $what" >&2
+        rm -rf "$home"
+        micromamba create -q -y -p "$home" -c conda-forge prometheus python=3.12 pip >&2 || fail "Prometheus could not be installed"
+        # shellcheck disable=SC2086
+        "$home/bin/pip" install --quiet --disable-pip-version-check --root-user-action ignore $what >&2 || fail "$what could not be installed by pip"
+        echo "$what" >"$home/what"
+    fi
+    export QUORATE_ECS_CLIENTS="$home/bin"
+}

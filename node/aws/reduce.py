@@ -27,6 +27,8 @@ Shapes = dict[str, Shape]
 EXTRA_MEMBERS = {"RegisterContainerInstanceRequest": {"clientToken": "String"}}
 # What Terraform's provider sends, and the model has dropped.
 EXTRA_VALUES = {"SettingName": ["dualStackIPv6"]}
+# The id of an instance is one character longer than in EC2.
+LONGER = {"XmlStringMaxLen19": 20}
 # Parts of Java's regular expressions that the regex crate spells differently.
 PATTERN_SPELLINGS = {r"\uD800\uDC00-\uDBFF\uDFFF": r"\x{10000}-\x{10FFFF}", r"\p{Print}": "[[:print:]]"}
 # What validation needs of a shape.
@@ -51,6 +53,8 @@ def reduced(name: str, shape: Shape) -> Shape:
     for java, rust in PATTERN_SPELLINGS.items():
         if java in out.get("pattern", ""):
             out["pattern"] = out["pattern"].replace(java, rust)
+    if name in LONGER:
+        out["max"] = LONGER[name]
     if name in EXTRA_VALUES:
         out["enum"] = out["enum"] + EXTRA_VALUES[name]
     for reference in ("member", "key", "value"):

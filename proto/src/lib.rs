@@ -9,6 +9,7 @@
 
 pub mod build_info;
 mod cidr;
+pub mod distribution;
 mod repeat;
 
 /// The protocol between agents and the control plane.

@@ -102,12 +102,16 @@ impl<R: Runtime> Launcher<R> {
                 .environment
                 .extend(endpoint.variables(&route, &spec.tag.key));
             if spec.task.options.has_task_role {
-                let variable = endpoint.credentials_variable(&route, &spec.tag.key);
-                spec.resolved.environment.extend(variable.map_err(|why| {
+                let cannot = |why| {
                     StartError::CannotInitialize(format!(
                         "unable to serve the task role's credentials: {why}"
                     ))
-                })?);
+                };
+                let variable = endpoint.credentials_variable(&route, &spec.tag.key);
+                spec.resolved.environment.extend(variable.map_err(cannot)?);
+                Box::pin(endpoint.configure_sdk(&route, &self.node, spec))
+                    .await
+                    .map_err(cannot)?;
             }
         }
         Ok(())

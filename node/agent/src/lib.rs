@@ -18,6 +18,7 @@
 //! The only control-plane crates that the agent uses are `quorate-proto`, `quorate-pki`, `quorate-logstore`, `quorate-resources`
 //! and `quorate-volumes`.
 
+mod access_logs;
 mod addresses;
 mod agent;
 mod assigned;

@@ -1,4 +1,4 @@
-//! Reads objects from the S3-compatible endpoint in the agent's settings, and parses environment files.
+//! Reads and writes objects at the S3-compatible endpoint in the agent's settings, and parses environment files.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/');
 
 /// An S3-compatible endpoint. Requests are signed with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` of the agent, if set.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct S3 {
     endpoint: String,
     region: String,
@@ -56,6 +56,25 @@ impl S3 {
 
     /// The text of the object `arn:aws:s3:::BUCKET/KEY`.
     pub(crate) async fn read(&self, arn: &str) -> Result<String, String> {
+        let bytes = self
+            .call(http::Method::GET, arn, HttpRequestBody::empty())
+            .await?;
+        String::from_utf8(bytes.into()).map_err(|_| "it is not UTF-8".to_owned())
+    }
+
+    /// Creates or replaces the object `arn:aws:s3:::BUCKET/KEY`.
+    pub(crate) async fn write(&self, arn: &str, content: Vec<u8>) -> Result<(), String> {
+        self.call(http::Method::PUT, arn, content.into())
+            .await
+            .map(drop)
+    }
+
+    async fn call(
+        &self,
+        method: http::Method,
+        arn: &str,
+        body: HttpRequestBody,
+    ) -> Result<Bytes, String> {
         let object = arn
             .split_once(":::")
             .and_then(|(_, path)| path.split_once('/'));
@@ -79,18 +98,18 @@ impl S3 {
         );
         // The library signs the normalized URL.
         let url = url::Url::parse(&url).map_err(|error| format!("its URL is invalid: {error}"))?;
-        let mut request = http::Request::get(url.as_str())
-            .body(HttpRequestBody::empty())
+        let mut request = http::Request::builder()
+            .method(method)
+            .uri(url.as_str())
+            .body(body)
             .map_err(|_| "its name cannot be part of a URL")?;
         if let Some(credential) = credential() {
             AwsAuthorizer::new(&credential, "s3", &self.region)
                 .try_authorize(&mut request, None)
                 .map_err(|error| format!("the request cannot be signed: {error}"))?;
         }
-        let bytes = timeout(REQUEST_WAIT, get(request)).await;
-        let bytes = bytes
-            .map_err(|_| format!("{} did not answer in {REQUEST_WAIT:?}", self.endpoint))??;
-        String::from_utf8(bytes.into()).map_err(|_| "it is not UTF-8".to_owned())
+        let bytes = timeout(REQUEST_WAIT, send(request)).await;
+        bytes.map_err(|_| format!("{} did not answer in {REQUEST_WAIT:?}", self.endpoint))?
     }
 }
 
@@ -103,8 +122,8 @@ fn credential() -> Option<AwsCredential> {
     })
 }
 
-/// Downloads the object. The S3 library's `get` needs a `Content-Length`, which an endpoint behind a proxy may not send.
-async fn get(request: HttpRequest) -> Result<Bytes, String> {
+/// Returns the body of the response. The S3 library's `get` needs a `Content-Length`, which an endpoint behind a proxy may not send.
+async fn send(request: HttpRequest) -> Result<Bytes, String> {
     let connector = HttpsConnectorBuilder::new()
         .with_tls_config(quorate_pki::web_client_config(&[]))
         .https_or_http()

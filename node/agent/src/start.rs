@@ -86,6 +86,9 @@ pub async fn run(
         return Ok(());
     };
     resolve_nodes(&config).await;
+    let _delivery = s3
+        .clone()
+        .map(|s3| crate::access_logs::start(s3, &config, &identity));
     let (mut services, port) = services(&config, has_key, s3)?;
     let ended = match selected? {
         Selected::Docker(docker) => {
@@ -170,6 +173,9 @@ async fn add_docker_services(
     let nodes = Nodes::new(connect(Purpose::Images), &monitor);
     services.images = Some(ImageProxy::new(config, connect(Purpose::Images), &monitor));
     services.volumes = Some(crate::volumes::start(config, docker.volume_access(), nodes).await);
+    if let Some((endpoint, _)) = &mut services.metadata {
+        endpoint.nodes = Some(Nodes::new(connect(Purpose::Bulk), &monitor));
+    }
     services.monitor = Some(monitor);
     services.has_remote_engine = !docker.is_local();
 }

@@ -9,7 +9,8 @@ use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_resources::cloudwatch::{Alarm, AlarmCondition, AlarmState, Comparison, MissingData};
 
-use quorate_services::cloudwatch::metric::{self, MetricId, Samples};
+use quorate_services::cloudwatch::math::{Plan, Window};
+use quorate_services::cloudwatch::metric::{self, Samples, Stat};
 use quorate_services::cloudwatch::{alarm_changes, alarms};
 use quorate_services::records::{Changes, Record};
 
@@ -60,7 +61,7 @@ impl Controller for Alarms {
             series: self
                 .evaluations
                 .iter()
-                .map(|one| one.range.clone())
+                .flat_map(Evaluation::ranges)
                 .collect(),
             ..Query::default()
         }
@@ -71,13 +72,9 @@ impl Controller for Alarms {
             return Step::waiting_for(Wake::Table);
         }
         let is_complete = observed.series.len() >= cx.state.present_nodes().count();
-        let (samples, mut commands) = (
-            Samples::merge(observed.series, self.evaluations.len()),
-            Vec::new(),
-        );
-        for (one, samples) in std::mem::take(&mut self.evaluations)
-            .into_iter()
-            .zip(samples)
+        let mut commands = Vec::new();
+        for (one, samples) in
+            Evaluation::with_samples(std::mem::take(&mut self.evaluations), observed.series)
         {
             let (row, span) = (cx.state.table().get(&one.alarm.key), one.current.clone());
             match one.decide(&samples, cx.now) {
@@ -99,8 +96,8 @@ pub struct Evaluation {
     place: Option<u64>,
     /// The range of seconds during which these periods are the alarm's newest.
     current: Range<i64>,
-    /// The samples that the evaluation needs.
-    pub range: SeriesRange,
+    plan: Plan,
+    window: Window,
 }
 
 impl Evaluation {
@@ -122,7 +119,8 @@ impl Evaluation {
     }
 
     fn new(alarm: Record<Alarm>, place: Option<u64>, now: Millis) -> Option<Self> {
-        let period_s = alarm.data.period;
+        let plan = Plan::single(&alarm.data.queries()).ok()?;
+        let period_s = plan.period_s();
         let span_s = period_s * (alarm.data.condition.evaluation_periods + EXTRA_PERIODS);
         let (resolution_s, _) = metric::tier(period_s, span_s)?;
         // Longer periods slide by whole minutes, as in CloudWatch, so that a metric reported once a minute has a value in every period.
@@ -133,15 +131,49 @@ impl Evaluation {
         let end_s = settled_s - settled_s % step_s;
         Some(Self {
             current: end_s + SETTLE_S..end_s + SETTLE_S + step_s,
-            range: SeriesRange {
-                key: MetricId::of(&alarm.data).key(),
-                resolution_s: resolution_s as u32,
+            window: Window {
                 start_s: end_s - span_s,
                 end_s,
+                resolution_s,
             },
+            plan,
             alarm,
             place,
         })
+    }
+
+    /// The samples that the evaluation needs.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<SeriesRange> {
+        self.plan.ranges(&|_| self.window)
+    }
+
+    /// Pairs each evaluation with the samples of its ranges.
+    fn with_samples(evaluations: Vec<Self>, replies: Vec<NodeReply>) -> Vec<(Self, Vec<Samples>)> {
+        let counts = Vec::from_iter(evaluations.iter().map(|it| it.ranges().len()));
+        let mut samples = Samples::merge(replies, counts.iter().sum()).into_iter();
+        let own = counts
+            .into_iter()
+            .map(|count| samples.by_ref().take(count).collect());
+        evaluations.into_iter().zip(own).collect()
+    }
+
+    /// Whether the alarm keeps its state, because its percentile has too few samples in the newest period. The limits are CloudWatch's.
+    fn has_too_few_samples(&self, samples: &[Samples]) -> Option<bool> {
+        let data = &self.alarm.data;
+        let Stat::Percentile(percent) = Stat::parse(data.extended_statistic.as_ref()?).ok()? else {
+            return None;
+        };
+        let newest = samples
+            .first()?
+            .periods(self.window.start_s, self.plan.period_s(), None)
+            .pop()?;
+        let needed = 1000.0 / percent.min(100.0 - percent);
+        Some(
+            data.evaluate_low_sample_count_percentile.as_deref() == Some("ignore")
+                && needed.is_finite()
+                && newest.count < needed,
+        )
     }
 
     /// The commands for the alarms whose state changes. `replies` answer the evaluations' ranges.
@@ -151,27 +183,20 @@ impl Evaluation {
         replies: Vec<NodeReply>,
         now: Millis,
     ) -> Vec<Command> {
-        let samples = Samples::merge(replies, evaluations.len());
-        evaluations
+        Self::with_samples(evaluations, replies)
             .into_iter()
-            .zip(samples)
             .filter_map(|(evaluation, samples)| evaluation.decide(&samples, now))
             .collect()
     }
 
-    fn decide(mut self, samples: &Samples, now: Millis) -> Option<Command> {
-        let data = &self.alarm.data;
-        let period_s = data.period;
-        let periods = samples.periods(self.range.start_s, period_s, data.unit.as_deref());
-        let points: Vec<(i64, f64)> = periods
-            .iter()
-            .rev()
-            .map(|bucket| {
-                (
-                    (self.range.end_s - bucket.time_s) / period_s,
-                    metric::value(data.statistic, bucket),
-                )
-            })
+    fn decide(mut self, samples: &[Samples], now: Millis) -> Option<Command> {
+        if self.has_too_few_samples(samples) == Some(true) {
+            return None;
+        }
+        let (data, period_s) = (&self.alarm.data, self.plan.period_s());
+        let values = self.plan.values(self.window, samples).into_iter().rev();
+        let points: Vec<(i64, f64)> = values
+            .map(|(time_s, value)| ((self.window.end_s - time_s) / period_s, value))
             .collect();
         let (state, reason) = evaluate(&data.condition, &points)
             .filter(|(state, _)| data.status.state_value != *state)?;

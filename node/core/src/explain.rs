@@ -124,6 +124,7 @@ fn of_queue(mut state: State, step: &QueueStep, task: &TaskId) -> Option<Explain
     if !earlier.is_empty() {
         let half = QueueStep {
             tasks: earlier.to_vec(),
+            expired: Vec::new(),
             ..step.clone()
         };
         apply_locally(&mut state, Command::PlaceTasks(half))?;
@@ -251,7 +252,7 @@ impl<'a> StandaloneTask<'a> {
             reserved: &new.reserved,
             group: &demand.group,
             launch_type: demand.provider.launch_type(),
-            provider: Some(&demand.provider),
+            provider: demand.named_provider(),
             network: demand.network.clone(),
         }
     }

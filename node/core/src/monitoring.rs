@@ -57,7 +57,7 @@ impl DeploymentAlarms {
             .filter_map(|name| table.read::<Alarm>(name));
         alarms
             .map(|alarm| {
-                (alarm.period * (alarm.condition.evaluation_periods + 1)).unsigned_abs() * 1000
+                (alarm.period_s() * (alarm.condition.evaluation_periods + 1)).unsigned_abs() * 1000
                     + EVALUATION_DELAY_MS
             })
             .max()

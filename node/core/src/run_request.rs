@@ -2,10 +2,14 @@
 
 use crate::command::{ClientToken, Missed, NewTask, NewWaiting, RequestedRules, TaskDemand};
 use crate::documents::{Document, Overrides, StrategyItem, Tags};
-use crate::ids::{ClusterName, DefinitionId, InstanceId, RequestId};
+use crate::ids::{ClusterName, DefinitionId, InstanceId, ProviderName, RequestId};
 use crate::network::NetworkRequest;
-use crate::placement::{Need, Order, ProviderRequest, Refused, Rules, place_beside};
-use crate::{Command, IdGenerator, Plan, Problem, State, place};
+use crate::placement::{
+    Need, Order, ProviderPlacement, ProviderRequest, Refused, Rules, may_fit_later, place_beside,
+    share,
+};
+use crate::reconcile::services::room::short_services;
+use crate::{Command, IdGenerator, Plan, Problem, State, StateVersion, place};
 
 /// RunTask or StartTask, parsed and checked.
 #[derive(Clone, Debug)]
@@ -107,6 +111,17 @@ pub fn decide(
     if !ask.strategy.is_empty() {
         return share_out(ask, problem, order, mint);
     }
+    // Fargate never lacks capacity, so its clients treat a failure as final.
+    if ask.launch_type == ProviderName::FARGATE
+        && state.version() >= StateVersion::CLIENTS
+        && may_fit_later(&problem)
+    {
+        let count = placeable_now(&problem);
+        let placed = place(&Problem { count, ..problem }).placed;
+        let tasks = placed.iter().map(|it| order.task(it, mint)).collect();
+        let short = vec![(ProviderName::fargate(), ask.count - placed.len())];
+        return start_or_queue(ask, (tasks, short), problem.seed, order, mint);
+    }
     let plan = match &ask.place {
         Place::Anywhere => place(&problem),
         Place::On(instances) => place_each(&problem, instances),
@@ -150,9 +165,41 @@ fn share_out(
         have: &[],
         most: ask.count,
     };
-    let shared = provider_request.place(mint);
+    let shared = if placeable_now(&problem) > 0 {
+        provider_request.place(mint)
+    } else {
+        let providers = ask.strategy.iter().map(|it| it.provider.clone());
+        ProviderPlacement {
+            short: providers
+                .zip(share(&ask.strategy, &[], ask.count))
+                .collect(),
+            ..ProviderPlacement::default()
+        }
+    };
+    start_or_queue(ask, (shared.tasks, shared.short), problem.seed, order, mint)
+}
+
+/// How many of the tasks may be placed without going through the queue. The queue decides while earlier tasks or services need room.
+fn placeable_now(problem: &Problem<'_>) -> usize {
+    let (state, cluster) = (problem.state, problem.cluster);
+    let is_contended = state.queue(cluster).is_some() || !short_services(state, cluster).is_empty();
+    if is_contended && state.version() >= StateVersion::CLIENTS {
+        0
+    } else {
+        problem.count
+    }
+}
+
+/// Starts `tasks`, and queues the number of tasks that `short` gives for each provider.
+fn start_or_queue(
+    ask: &RunTaskRequest,
+    (tasks, short): (Vec<NewTask>, Vec<(ProviderName, usize)>),
+    seed: u64,
+    order: Order<'_>,
+    mint: &mut IdGenerator,
+) -> Decision {
     let mut waiting: Vec<NewWaiting> = Vec::new();
-    for (provider, count) in shared.short {
+    for (provider, count) in short {
         let wish = TaskDemand {
             definition: ask.definition.clone(),
             provider,
@@ -161,10 +208,11 @@ fn share_out(
             constraints: ask.asked.constraints.clone(),
             strategies: ask.asked.strategies.clone(),
             network: ask.network.clone(),
+            is_by_launch_type: ask.strategy.is_empty(),
         };
         waiting.extend((0..count).map(|_| order.waiting(wish.clone(), mint)));
     }
-    let (token, tasks, asked) = (ask.token.clone(), shared.tasks, asked(ask, problem.seed));
+    let (token, asked) = (ask.token.clone(), asked(ask, seed));
     let command = if waiting.is_empty() {
         Command::StartTasks {
             token,

@@ -56,8 +56,10 @@ impl StateVersion {
     pub const PROJECTS: Self = Self(18);
     /// Adds sites, the encrypted task network, and pulls that precede the stop of a task.
     pub const SITES: Self = Self(19);
+    /// Adds queued Fargate tasks and their timeout, session tags, Auto Scaling groups, and alarms with percentiles and metric math.
+    pub const CLIENTS: Self = Self(20);
     /// The newest version in a release build. Builds for upgrade tests support one version more.
-    pub const CURRENT: Self = Self::SITES;
+    pub const CURRENT: Self = Self::CLIENTS;
     /// The newest version that this build supports.
     pub const NEWEST: Self = Self(Self::CURRENT.0 + cfg!(feature = "next-version") as u32);
 }

@@ -38,6 +38,9 @@ impl Tally {
         let traffic = &mut groups[place];
         *traffic.responses.entry(status.into()).or_default() += 1;
         traffic.seconds_sum += seconds;
+        if let Some(bin) = quorate_proto::distribution::bin(seconds, 1.0) {
+            quorate_proto::distribution::add(&mut traffic.seconds, bin);
+        }
         (traffic.seconds_min, traffic.seconds_max) = (
             traffic.seconds_min.min(seconds),
             traffic.seconds_max.max(seconds),

@@ -268,7 +268,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// List OpenID Connect providers, and configure single sign-on
+    /// List OpenID Connect providers, and configure single sign-on and the cluster's own issuer
     Oidc {
         #[command(subcommand)]
         command: commands::oidc::OidcCommand,

@@ -72,6 +72,7 @@ pascal_case! {
         pub dimensions: Option<Vec<Dimension>>,
         pub statistic: Option<String>,
         pub unit: Option<String>,
+        pub metrics: Option<Vec<crate::cloudwatch::MetricQuery>>,
         /// Members that are not supported. They are stored only if they are empty.
         #[serde(flatten)]
         pub others: Map<String, Value>,

@@ -155,6 +155,8 @@ pascal_case! {
         GatewayId(String),
         NatGatewayId(String),
         EgressOnlyInternetGatewayId(String),
+        VpcPeeringConnectionId(String),
+        TransitGatewayId(String),
     }
 
     pub struct RouteTableAssociation {
@@ -220,6 +222,8 @@ pascal_case! {
     pub struct NatAddress {
         pub allocation_id: Option<String>,
         pub public_ip: Option<Ipv4Addr>,
+        #[serde(default)]
+        pub private_ip: Option<Ipv4Addr>,
         pub is_primary: bool,
         pub status: String,
     }

@@ -1497,6 +1497,34 @@ pub mod cloudwatch {
         pub comparison_operator: String,
         #[serde(rename = "TreatMissingData")]
         pub treat_missing_data: String,
+        #[serde(rename = "ExtendedStatistic")]
+        pub extended_statistic: String,
+        #[serde(rename = "Metrics")]
+        pub metrics: Vec<MetricDataQuery>,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
+    pub struct MetricDataQuery {
+        #[serde(rename = "Id")]
+        pub id: String,
+        #[serde(rename = "Label")]
+        pub label: String,
+        #[serde(rename = "Expression")]
+        pub expression: String,
+        #[serde(rename = "Period")]
+        pub period: i64,
+        #[serde(rename = "ReturnData")]
+        pub return_data: Option<bool>,
+        #[serde(rename = "MetricStat")]
+        pub metric_stat: MetricStat,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
+    pub struct MetricStat {
+        #[serde(rename = "Period")]
+        pub period: i64,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]

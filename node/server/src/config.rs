@@ -83,6 +83,10 @@ pub struct Config {
     pub lost_after: Span,
     /// A service's task without a health check counts as healthy after running this long.
     pub healthy_after: Span,
+    /// A standalone task that has waited this long for capacity is stopped.
+    pub queue_timeout: Span,
+    /// A standalone task that has been lost for this long is stopped.
+    pub give_up_after: Option<Span>,
     /// How many tasks rebalancing may start to move per minute, across all services. 0 turns rebalancing off.
     pub moves_per_minute: u64,
     /// The range from which instances get their subnets of the task network.
@@ -151,6 +155,8 @@ impl Default for Config {
             blob_s3_key: None,
             lost_after: Span::from_millis(Policy::default().lost_after_ms),
             healthy_after: Span::from_millis(Policy::default().healthy_after_ms),
+            queue_timeout: Span::from_millis(Policy::default().queue_timeout_ms),
+            give_up_after: None,
             moves_per_minute: Policy::default().moves_per_minute,
             task_network_range: NetworkSettings::default().range,
             task_subnet_prefix: NetworkSettings::default().subnet_prefix,
@@ -316,6 +322,8 @@ impl Config {
         Policy {
             lost_after_ms: self.lost_after.as_millis(),
             healthy_after_ms: self.healthy_after.as_millis(),
+            queue_timeout_ms: self.queue_timeout.as_millis(),
+            give_up_after_ms: self.give_up_after.map(|it| it.as_millis()),
             moves_per_minute: self.moves_per_minute,
             stopped_kept_ms: self.stopped_kept.as_millis(),
             network: NetworkSettings {

@@ -287,7 +287,7 @@ impl Node {
             last_stop,
             last: TaskTracker::new(),
         };
-        node.serve_peers(listeners.peer);
+        node.serve_peers(config, listeners.peer);
         node.api.spawn(http::serve(
             listeners.api,
             http_config(config, &node),
@@ -379,10 +379,16 @@ impl Node {
     }
 
     /// Nodes and agents share one listener. It is served where Raft runs, so that API load cannot hold up a heartbeat.
-    fn serve_peers(&self, listener: TcpListener) {
+    fn serve_peers(&self, config: &Config, listener: TcpListener) {
+        let routes = http::with_task_calls(
+            self.monitor.routes(self.services.routes()),
+            http_config(config, self),
+            handlers(self.services.gateway()),
+            &self.api_stop,
+        );
         let serving = security::serve_peers(
             listener,
-            self.monitor.routes(self.services.routes()),
+            routes,
             Arc::clone(&self.security),
             Handle::current(),
             self.last_stop.clone(),
@@ -394,6 +400,7 @@ impl Node {
     async fn close(self) {
         close(&self.api_stop, &self.api).await;
         self.monitor.flush_points().await;
+        self.monitor.save_metrics().await;
         let consensus = self.services.consensus().clone();
         self.services.close().await;
         self.security.audit.flush(&consensus).await;

@@ -289,6 +289,14 @@ pub struct StreamSummary {
     pub has_events: bool,
 }
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Bin {
+    #[prost(sint32, tag = "1")]
+    pub key: i32,
+    #[prost(float, tag = "2")]
+    pub count: f32,
+}
+/// `bins` is empty unless it covers all samples.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Bucket {
     #[prost(int64, tag = "1")]
     pub time_s: i64,
@@ -300,6 +308,8 @@ pub struct Bucket {
     pub min: f64,
     #[prost(double, tag = "5")]
     pub max: f64,
+    #[prost(message, repeated, tag = "6")]
+    pub bins: ::prost::alloc::vec::Vec<Bin>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Series {
@@ -312,6 +322,9 @@ pub struct Series {
     pub resolution_s: u32,
     #[prost(message, repeated, tag = "4")]
     pub buckets: ::prost::alloc::vec::Vec<Bucket>,
+    /// the answer to a range with `search`
+    #[prost(message, repeated, tag = "5")]
+    pub matches: ::prost::alloc::vec::Vec<Series>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SeriesList {
@@ -328,6 +341,8 @@ pub struct SeriesRange {
     pub start_s: i64,
     #[prost(int64, tag = "4")]
     pub end_s: i64,
+    #[prost(string, tag = "5")]
+    pub search: ::prost::alloc::string::String,
 }
 /// With `ranges`, those buckets. Otherwise `limit` series in key order: whole with `has_buckets`, else with only their newest bucket.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -389,6 +404,8 @@ pub struct Traffic {
     pub healthy_targets: u32,
     #[prost(uint64, tag = "8")]
     pub age_ms: u64,
+    #[prost(message, repeated, tag = "9")]
+    pub seconds: ::prost::alloc::vec::Vec<Bin>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UsageReport {

@@ -177,6 +177,7 @@ def restored():
     stolen = shop("shop-1", "--attribute quorate.site=elsewhere")
     until("both machines", lambda: hub.is_connected() and stolen.is_connected())
     assert "quorate.site=elsewhere is not applied" in read_log("shop-1") and "joined as an agent at the site shop-1" in read_log("shop-1")
+    spare = token("quorate token create")
     office.sh("quorate backup save before.backup")
     removed = stolen.instance_id()
     stolen.stop_agent()
@@ -189,6 +190,7 @@ def restored():
     stolen.run_agent()
     until("the refusal", lambda: "was removed from the cluster" in read_log("shop-1"))
     assert ecs.describe_container_instances(containerInstances=[removed])["containerInstances"][0]["status"] == "INACTIVE"
+    assert "was revoked" in office.sh(f"timeout 20 quorate join {spare} --data-dir late", fails=True)
 
 
 def stopped_task(ecs, machine):

@@ -17,6 +17,7 @@ mod delivery;
 mod deploy;
 mod dev;
 mod disaster;
+mod ecs_clients;
 mod emptied_founder;
 mod events;
 mod failover;

@@ -61,7 +61,7 @@ impl TaskView {
             "Limits": limits,
             "PullStartedAt": time(pull_started_ms),
             "PullStoppedAt": time(pull_stopped_ms),
-            "AvailabilityZone": self.zone,
+            "AvailabilityZone": self.zone.clone().or_else(|| Some(format!("{}a", tag.task_arn.split(':').nth(3)?))),
             "LaunchType": text(|task| &task.launch_type),
             "ServiceName": text(|task| &task.service_name),
             "Containers": containers,
@@ -77,7 +77,26 @@ impl TaskView {
             _ => "RUNNING",
         };
         let log = spec.and_then(|spec| spec.options.log_configuration.as_ref());
-        let network = spec.map(|spec| json!([{"NetworkMode": spec.network.as_str(), "IPv4Addresses": details.addresses}]));
+        let network = spec.map(|spec| [network(spec.network.as_str(), &details.addresses)]);
+        let log_options = log.map(|log| {
+            let mut options = json!(log.options);
+            if log.log_driver == "awslogs"
+                && let Some(options) = options.as_object_mut()
+            {
+                // As Amazon's agent does, the prefix is replaced by the stream's name.
+                let prefix = options.remove("awslogs-stream-prefix");
+                let stream = prefix
+                    .as_ref()
+                    .and_then(Value::as_str)
+                    .map(|it| format!("{it}/{}/{}", tag.key.container, tag.key.task));
+                options.extend(
+                    stream
+                        .or(seen.runtime_id.clone())
+                        .map(|it| ("awslogs-stream".to_owned(), it.into())),
+                );
+            }
+            options
+        });
         without_nulls(json!({
             "DockerId": details.id.as_ref().or(seen.runtime_id.as_ref()),
             "Name": tag.key.container,
@@ -95,11 +114,27 @@ impl TaskView {
             "Type": "NORMAL",
             "Health": seen.health.as_ref().map(|health| json!({"status": health.status.as_str(), "output": health.output})),
             "LogDriver": log.map(|log| &log.log_driver),
-            "LogOptions": log.map(|log| &log.options),
+            "LogOptions": log_options,
             "ContainerARN": spec.map(|spec| &spec.arn),
             "Networks": network,
         }))
     }
+}
+
+/// An item of `Networks`. A task with an address of its own also has the members of its network interface.
+fn network(mode: &str, addresses: &[String]) -> Value {
+    let own = addresses
+        .first()
+        .filter(|_| mode == "awsvpc")
+        .and_then(|it| it.parse::<std::net::Ipv4Addr>().ok());
+    let mac = own.map(|it| {
+        it.octets()
+            .iter()
+            .fold("02:51".to_owned(), |mac, byte| format!("{mac}:{byte:02x}"))
+    });
+    without_nulls(
+        json!({"NetworkMode": mode, "IPv4Addresses": addresses, "AttachmentIndex": own.map(|_| 0), "MACAddress": mac}),
+    )
 }
 
 fn without_nulls(mut object: Value) -> Value {

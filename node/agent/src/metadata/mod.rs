@@ -1,12 +1,16 @@
-//! The task metadata endpoint (version 4), the task protection endpoint and the container credentials endpoint.
+//! The task metadata endpoint (version 4), the task protection endpoint, the container credentials endpoint and the proxy for
+//! the API calls of tasks.
 //!
 //! A container's URL holds the container's `Key` and a MAC of that key, so a container cannot read another task's metadata. Each
 //! endpoint uses a different MAC, so a leaked URL does not reveal the other URLs. The port and the MAC key are kept in the data
 //! directory, so URLs stay valid when the agent restarts.
 
+mod api_proxy;
 mod credentials;
 mod documents;
+pub(crate) mod identity_tokens;
 mod port;
+pub(crate) mod sdk_variables;
 mod server;
 
 use std::collections::BTreeMap;
@@ -29,7 +33,8 @@ pub(crate) use server::{Query, Server};
 use crate::clock;
 use crate::config::{AgentError, Config};
 use crate::network::namespace;
-use crate::runtime::{Key, MetadataRoute, TaskId};
+use crate::node_client::NodeClient;
+use crate::runtime::{ContainerSpec, Key, MetadataRoute, TaskId};
 
 const FILE: &str = "metadata.json";
 /// 128 bits of HMAC-SHA256.
@@ -56,6 +61,10 @@ pub(crate) struct Endpoint {
     /// Only an agent with a key gets credentials.
     has_key: bool,
     credentials: credentials::Cache,
+    tokens: identity_tokens::IdentityTokens,
+    /// The connection for the API calls of tasks. An agent that runs tasks as processes has none.
+    pub(crate) nodes: Option<crate::node_wire::Nodes>,
+
     open: Mutex<BTreeMap<MetadataRoute, DropGuard>>,
     listeners: mpsc::UnboundedSender<Listening>,
 }
@@ -90,6 +99,8 @@ impl Endpoint {
                 stored,
                 has_key,
                 credentials: credentials::Cache::default(),
+                tokens: identity_tokens::IdentityTokens::new(data_dir),
+                nodes: None,
                 open: Mutex::default(),
                 listeners,
             },
@@ -135,6 +146,39 @@ impl Endpoint {
         )))
     }
 
+    /// Points the AWS SDK of a container with a task role at this cluster, and gives it an identity token if it asks for one.
+    pub(crate) async fn configure_sdk(
+        &self,
+        route: &MetadataRoute,
+        node: &NodeClient,
+        spec: &mut ContainerSpec,
+    ) -> Result<(), String> {
+        let is_served = self.has_key && self.nodes.is_some();
+        let Some(address) = is_served
+            .then(|| self.listen(&credentials::route(route)))
+            .flatten()
+        else {
+            return Ok(());
+        };
+        let (own, options, key) = (spec.full_environment(), &spec.task.options, &spec.tag.key);
+        let url = if sdk_variables::wants_token(options, &own) {
+            let provided = self.tokens.provide(node, key.task).await;
+            spec.resolved.token_directory =
+                Some(provided.map_err(|why| format!("there is no identity token: {why}"))?);
+            // The SDK signs with credentials of AWS, so the URL has to identify the task.
+            self.url(address, "aws", key)
+        } else {
+            format!("http://{address}:{}", self.stored.port)
+        };
+        let variables = sdk_variables::variables(options, &own, &url);
+        let names = variables.iter().map(|(name, _)| name.clone());
+        spec.resolved.endpoint_variables = names
+            .filter(|it| it.starts_with("AWS_ENDPOINT_URL"))
+            .collect();
+        spec.resolved.environment.extend(variables);
+        Ok(())
+    }
+
     /// Serves the containers that an earlier agent has sent to the link-local address.
     pub(crate) fn resume_credentials(&self) {
         if self.has_key && credentials::has_link_local_address() {
@@ -178,6 +222,7 @@ impl Endpoint {
     /// Closes the listener inside a task's network namespace, which would keep that namespace alive, and drops its credentials.
     pub(crate) fn close(&self, ended: TaskId) {
         self.credentials.remove(ended);
+        self.tokens.remove(ended);
         self.open.lock().retain(
             |route, _| !matches!(route, MetadataRoute::Namespace { task, .. } if *task == ended),
         );

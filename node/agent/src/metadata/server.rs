@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::join_all;
+use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_proto::agent::Protection;
 use quorate_proto::agent::request::Kind;
 use serde::Deserialize;
@@ -22,7 +24,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{Endpoint, Listening, TaskView};
+use super::api_proxy::Failure;
+use super::{Endpoint, Listening, TaskView, api_proxy};
 use crate::node_client::NodeClient;
 use crate::observe::ObservedContainer;
 use crate::runtime::{Key, MetadataRoute, Runtime, TaskId};
@@ -30,7 +33,10 @@ use crate::runtime::{Key, MetadataRoute, Runtime, TaskId};
 /// Connections of one listener that are served at once. Others wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
 /// A connection carries one request, and is closed after this in any case.
-const CONNECTION_WAIT: Duration = Duration::from_secs(15);
+const CONNECTION_WAIT: Duration = Duration::from_secs(60);
+/// How long a client may take to send the head of its request.
+const HEAD_WAIT: Duration = Duration::from_secs(15);
+const TOKEN_CHECK_EVERY: Duration = Duration::from_secs(30);
 /// How long a request that needs the control plane waits for it.
 const NODE_WAIT: Duration = Duration::from_secs(10);
 /// Timeout for the lookups of a credentials request. SDKs give up after one or two seconds.
@@ -40,8 +46,6 @@ const BODY_MAX_BYTES: usize = 1024;
 
 /// A question to the agent's loop about one task.
 pub(crate) type Query = (TaskId, oneshot::Sender<Option<TaskView>>);
-
-type Failure = (StatusCode, String);
 
 /// Where a connection comes from.
 #[derive(Clone, Copy)]
@@ -75,6 +79,7 @@ impl<R: Runtime> Server<R> {
     /// Serves every listener that is opened, until dropped.
     pub(crate) async fn run(self, mut listeners: mpsc::UnboundedReceiver<Listening>) {
         let (server, mut tasks) = (Arc::new(self), JoinSet::new());
+        tasks.spawn(Arc::clone(&server).renew_tokens().map(Some));
         while let Some((listener, route, closed)) = listeners.recv().await {
             while tasks.try_join_next().is_some() {}
             match listener
@@ -93,6 +98,21 @@ impl<R: Runtime> Server<R> {
         }
     }
 
+    /// Renews the identity tokens of tasks, and removes those of tasks that ended while no agent ran.
+    async fn renew_tokens(self: Arc<Self>) {
+        let tokens = &self.endpoint.tokens;
+        loop {
+            sleep(TOKEN_CHECK_EVERY).await;
+            for task in tokens.due() {
+                if self.view(task).await.is_none() {
+                    tokens.remove(task);
+                } else if let Err(why) = tokens.renew(&self.node, task).await {
+                    tracing::warn!(%task, why, "cannot renew the task's identity token; will retry");
+                }
+            }
+        }
+    }
+
     async fn accept(self: Arc<Self>, listener: TcpListener, route: MetadataRoute) {
         let mut connections = JoinSet::new();
         loop {
@@ -107,9 +127,15 @@ impl<R: Runtime> Server<R> {
     }
 
     async fn serve(self: Arc<Self>, stream: TcpStream, origin: Origin) {
-        let service = service_fn(|request| async {
+        let service = service_fn(|request: Request<Incoming>| async {
+            let (head, body) = request.into_parts();
+            if api_proxy::is_signed(&head) {
+                return Ok(Box::pin(self.forward(head, body, origin))
+                    .await
+                    .unwrap_or_else(api_proxy::refusal));
+            }
             let (status, body) = self
-                .route(request, origin)
+                .route(head, body, origin)
                 .await
                 .unwrap_or_else(|(status, text)| (status, json!({ "error": {"Message": text} })));
             let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
@@ -121,6 +147,8 @@ impl<R: Runtime> Server<R> {
             Ok::<_, Infallible>(response)
         });
         let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEAD_WAIT)
             .keep_alive(false)
             .half_close(true)
             .serve_connection(TokioIo::new(stream), service);
@@ -128,12 +156,50 @@ impl<R: Runtime> Server<R> {
         let _ = timeout(CONNECTION_WAIT, connection).await;
     }
 
+    /// Forwards the call of an AWS SDK. A call to a container's own URL is made as the container's task role.
+    async fn forward(
+        &self,
+        head: Parts,
+        body: Incoming,
+        origin: Origin,
+    ) -> Result<Response<Full<Bytes>>, Failure> {
+        let forbidden = || {
+            (
+                StatusCode::FORBIDDEN,
+                "The agent does not forward calls for this container.".to_owned(),
+            )
+        };
+        let nodes = self.endpoint.nodes.as_ref().ok_or_else(forbidden)?;
+        let own_path = head.uri.path().strip_prefix("/aws/").map(str::to_owned);
+        let _slot = api_proxy::take_slot()?;
+        let mut request = api_proxy::read(head, body).await?;
+        if let Some(own_path) = own_path {
+            let (token, path) = own_path.split_once('/').unwrap_or((&own_path, ""));
+            let key = self.endpoint.verify("aws", token).ok_or_else(forbidden)?;
+            let view = self.view(key.task).await.ok_or_else(forbidden)?;
+            let own = view
+                .observed
+                .containers
+                .get(&key.container)
+                .ok_or_else(forbidden)?;
+            if !self.is_of_task(origin, &key).await {
+                return Err(forbidden());
+            }
+            let signer = api_proxy::Signer {
+                credentials: &self.credentials(&key).await?,
+                region: own.tag.task_arn.split(':').nth(3).unwrap_or_default(),
+            };
+            request = api_proxy::sign_again(request, path, &signer)?;
+        }
+        api_proxy::forward(nodes, request).await
+    }
+
     async fn route(
         &self,
-        request: Request<Incoming>,
+        parts: Parts,
+        body: Incoming,
         origin: Origin,
     ) -> Result<(StatusCode, Value), Failure> {
-        let (parts, body) = request.into_parts();
         let not_found = || {
             (
                 StatusCode::NOT_FOUND,

@@ -41,29 +41,10 @@ pub(super) struct Assembler {
     extended_at_ms: i64,
 }
 
-/// Docker compiles patterns with Go's library, in which classes are ASCII and a brace that begins no count is literal.
-fn from_go_syntax(pattern: &str) -> String {
-    let tokens =
-        Regex::new(r"\\[pPx]\{[^}]*\}|\\.|\{[0-9]+(?:,[0-9]*)?\}|\{").expect("it is valid");
-    let translate = |found: &regex::Captures<'_>| {
-        match &found[0] {
-            "{" => r"\{",
-            r"\w" => "[[:word:]]",
-            r"\W" => "[[:^word:]]",
-            r"\d" => "[0-9]",
-            r"\<" => "<",
-            r"\>" => ">",
-            other => other,
-        }
-        .to_owned()
-    };
-    tokens.replace_all(pattern, translate).into_owned()
-}
-
 impl Assembler {
     pub(super) fn new(state: AssemblerState, multiline_pattern: &str, now_ms: i64) -> Self {
         let built = (!multiline_pattern.is_empty()).then(|| {
-            RegexBuilder::new(&from_go_syntax(multiline_pattern))
+            RegexBuilder::new(&super::go_regex::from_go_syntax(multiline_pattern))
                 .size_limit(REGEX_MEMORY_BYTES)
                 .dfa_size_limit(REGEX_MEMORY_BYTES)
                 .build()
@@ -208,26 +189,5 @@ impl Assembler {
         self.finish_event();
         let (seq, time_ms) = self.next(time_ms);
         self.block.push_end(seq, time_ms);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_in_gos_syntax_apply() {
-        for (pattern, line) in [
-            (r#"^{"time""#, r#"{"time": 1}"#),
-            (r"^\w{3} \w{3} [\d]{1,2}", "Mon Jan 2"),
-            (r"^\<", "<a>"),
-        ] {
-            assert!(
-                Assembler::new(AssemblerState::default(), pattern, 0)
-                    .multiline
-                    .is_some_and(|it| it.is_match(line)),
-                "{pattern}"
-            );
-        }
     }
 }

@@ -12,6 +12,7 @@
 mod assembler;
 mod collector;
 mod files;
+mod go_regex;
 mod local_log;
 mod sessions;
 mod spools;

@@ -254,6 +254,10 @@ pub struct Resolved {
     pub login: Option<RegistryLogin>,
     /// The image is pulled in advance, for the task that will replace the task in the tag.
     pub is_for_successor: bool,
+    /// The names of the variables in `environment` that point an AWS SDK at the cluster. The image's own variables override these.
+    pub endpoint_variables: Vec<String>,
+    /// The directory with the task's identity token, if the container gets one.
+    pub token_directory: Option<std::path::PathBuf>,
 }
 
 /// The dedicated loopback address from which the engine pulls the cluster's images. It identifies those images by name.

@@ -78,7 +78,7 @@ ecs_structs! {
     VolumesFrom { source_container: String, read_only: bool, }
 
     /// Members of a task definition.
-    TaskOptions { has_task_role: bool, ipc_mode: String, pid_mode: String, volumes: Vec<Volume>, }
+    TaskOptions { has_task_role: bool, has_identity_token: bool, service_endpoints: Vec<String>, ipc_mode: String, pid_mode: String, volumes: Vec<Volume>, }
     Volume {
         name: String,
         host: HostVolume,

@@ -432,3 +432,23 @@ fn a_session_needs_execute_command_on_the_task_and_on_its_cluster() {
             .contains("was not enabled")
     );
 }
+
+#[test]
+fn session_tags_need_the_trust_policys_permission_for_their_transitive_keys() {
+    let mut api = TestApi::new();
+    let principal = json!({"AWS": "arn:aws:iam::000000000000:user/ada"});
+    let assume = json!({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": principal});
+    let tag = json!({"Effect": "Allow", "Action": "sts:TagSession", "Principal": principal, "Condition": {"ForAllValues:StringEquals": {"sts:TransitiveTagKeys": ["team"]}}});
+    for (role, statements) in [("plain", json!([assume])), ("tagged", json!([assume, tag]))] {
+        api.iam(
+            "CreateRole",
+            json!({"RoleName": role, "AssumeRolePolicyDocument": document(statements)}),
+        );
+    }
+    api.sign_in("ada");
+    let results = [("plain", "team"), ("tagged", "team"), ("tagged", "cost")].map(|(role, key)| {
+        let input = json!({"RoleArn": format!("arn:aws:iam::000000000000:role/{role}"), "RoleSessionName": "test", "Tags": [{"Key": key, "Value": "a"}], "TransitiveTagKeys": [key]});
+        api.call_service("sts", "AssumeRole", input).is_ok()
+    });
+    assert_eq!(results, [false, true, false]);
+}

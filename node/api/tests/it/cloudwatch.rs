@@ -165,7 +165,7 @@ fn only_changes_of_an_alarm_are_written() {
         api.skip_ms(9_000);
         let evaluations = Evaluation::all(&api.state, api.now());
         let query = SeriesQuery {
-            ranges: evaluations.iter().map(|one| one.range.clone()).collect(),
+            ranges: evaluations.iter().flat_map(Evaluation::ranges).collect(),
             ..SeriesQuery::default()
         };
         for command in Evaluation::decide_all(
@@ -204,13 +204,14 @@ fn a_task_counts_as_one_sample_a_minute_even_if_a_report_is_lost() {
             sum: 60.0,
             min: 3.0,
             max: 3.0,
+            bins: Vec::new(),
         })
         .collect();
     api.add_points(vec![Series {
         key: r#"["AWS/ECS","CPUUtilization",{}]"#.into(),
         unit: "Percent".into(),
-        resolution_s: 0,
         buckets,
+        ..Series::default()
     }])
     .unwrap();
     for (period, count) in [(60, 20.0), (120, 40.0)] {

@@ -411,3 +411,105 @@ fn a_machine_whose_runtime_stays_down_is_replaced() {
         ["", "destroy", "create"]
     );
 }
+
+impl TestApi {
+    /// An Auto Scaling group `lab`, whose user data names the default cluster.
+    fn with_group(sizes: [u64; 2]) -> Self {
+        let mut api = Self::new();
+        api.record_node(StateVersion::NEWEST);
+        // The Base64 of: echo ECS_CLUSTER=default >>ecs.config
+        let data = json!({"UserData": "ZWNobyBFQ1NfQ0xVU1RFUj1kZWZhdWx0ID4+ZWNzLmNvbmZpZw=="});
+        api.call_service(
+            "ec2",
+            "CreateLaunchTemplate",
+            json!({"LaunchTemplateName": "lab", "LaunchTemplateData": data}),
+        )
+        .unwrap();
+        api.on_group("CreateAutoScalingGroup", json!({"MinSize": sizes[0], "MaxSize": sizes[1], "LaunchTemplate": {"LaunchTemplateName": "lab"}})).unwrap();
+        api
+    }
+
+    fn on_group(&mut self, operation: &str, mut input: Value) -> Result<Value, Exception> {
+        input["AutoScalingGroupName"] = "lab".into();
+        self.call_service("autoscaling", operation, input)
+    }
+
+    /// The number of the group's instances, or `None` if the group is gone.
+    fn group_size(&mut self) -> Option<usize> {
+        let groups = self
+            .call_service("autoscaling", "DescribeAutoScalingGroups", json!({}))
+            .unwrap();
+        Some(items(&groups["AutoScalingGroups"].get(0)?["Instances"]).len())
+    }
+}
+
+#[test]
+fn the_sizes_of_a_group_create_and_destroy_machines_within_the_operators_limit() {
+    let mut api = TestApi::with_group([2, 9]);
+    assert_eq!(api.provide(0, LIMITS), "create create");
+    assert_eq!(api.group_size(), Some(2));
+    api.on_group("SetDesiredCapacity", json!({"DesiredCapacity": 9}))
+        .unwrap();
+    assert_eq!(api.provide(1, LIMITS), "create");
+    api.on_group(
+        "SuspendProcesses",
+        json!({"ScalingProcesses": ["Terminate"]}),
+    )
+    .unwrap();
+    api.on_group("SetDesiredCapacity", json!({"DesiredCapacity": 2}))
+        .unwrap();
+    assert_eq!(api.provide(1, LIMITS), "");
+    api.on_group("ResumeProcesses", json!({})).unwrap();
+    assert_eq!(api.provide(1, LIMITS), "destroy");
+    assert!(api.on_group("DeleteAutoScalingGroup", json!({})).is_err());
+    api.on_group("DeleteAutoScalingGroup", json!({"ForceDelete": true}))
+        .unwrap();
+    assert_eq!(api.provide(1, LIMITS), "destroy destroy");
+    assert_eq!(api.group_size(), None);
+}
+
+#[test]
+fn a_capacity_provider_scales_its_group_up_to_the_groups_maximum() {
+    let mut api = TestApi::with_group([0, 1]);
+    let group = json!({"autoScalingGroupArn": "lab", "managedScaling": {"status": "ENABLED", "instanceWarmupPeriod": 0}});
+    api.ok(
+        "CreateCapacityProvider",
+        json!({"name": "lab", "autoScalingGroupProvider": group}),
+    );
+    api.ok("PutClusterCapacityProviders", json!({"cluster": "default", "capacityProviders": ["lab"], "defaultCapacityProviderStrategy": [{"capacityProvider": "lab"}]}));
+    api.register(&web());
+    assert_eq!(api.provide(1, LIMITS), "");
+    api.ok("RunTask", json!({"taskDefinition": "web", "count": 10}));
+    assert_eq!(
+        [api.provide(1, LIMITS), api.provide(20, LIMITS)],
+        ["create", ""]
+    );
+    assert_eq!((api.group_size(), api.state.tasks().count()), (Some(1), 8));
+}
+
+#[test]
+fn a_group_keeps_its_machines_without_its_template_and_without_managed_scaling() {
+    let mut api = TestApi::with_group([0, 3]);
+    let group = json!({"autoScalingGroupArn": "lab", "managedScaling": {"status": "ENABLED"}});
+    api.ok(
+        "CreateCapacityProvider",
+        json!({"name": "lab", "autoScalingGroupProvider": group}),
+    );
+    api.ok("PutClusterCapacityProviders", json!({"cluster": "default", "capacityProviders": ["lab"], "defaultCapacityProviderStrategy": [{"capacityProvider": "lab"}]}));
+    api.register(&web());
+    api.ok("RunTask", json!({"taskDefinition": "web"}));
+    assert_eq!(api.provide(1, LIMITS), "create");
+    api.ok("UpdateCapacityProvider", json!({"name": "lab", "autoScalingGroupProvider": {"managedScaling": {"status": "DISABLED"}}}));
+    api.call_service(
+        "ec2",
+        "DeleteLaunchTemplate",
+        json!({"LaunchTemplateName": "lab"}),
+    )
+    .unwrap();
+    assert_eq!(api.provide(7200, LIMITS), "");
+    assert!(
+        api.state
+            .instances()
+            .all(|it| it.status == InstanceStatus::Active)
+    );
+}

@@ -143,6 +143,28 @@ fn every_operation_takes_part_in_the_life_of_users_groups_roles_and_policies() {
             }
         }
     }
+    let role = api.iam(
+        "CreateServiceLinkedRole",
+        json!({"AWSServiceName": "ecs.amazonaws.com"}),
+    )["Role"]
+        .take();
+    assert_eq!(role["RoleName"], "AWSServiceRoleForECS");
+    let deletion = api.iam(
+        "DeleteServiceLinkedRole",
+        json!({"RoleName": role["RoleName"]}),
+    );
+    assert_eq!(
+        api.iam("GetServiceLinkedRoleDeletionStatus", deletion)["Status"],
+        "SUCCEEDED"
+    );
+    called.extend(
+        [
+            "CreateServiceLinkedRole",
+            "DeleteServiceLinkedRole",
+            "GetServiceLinkedRoleDeletionStatus",
+        ]
+        .map(str::to_owned),
+    );
     let all: BTreeSet<String> = quorate_api::Service::named("iam")
         .unwrap()
         .operations()
@@ -190,13 +212,17 @@ fn a_policy_that_cannot_be_evaluated_is_refused_when_it_is_written() {
 #[test]
 fn every_managed_policy_can_be_evaluated() {
     let mut api = TestApi::new();
-    let listed = api.iam("ListPolicies", json!({"Scope": "AWS"}));
+    let (mut listed, mut input) = (Vec::new(), json!({"Scope": "AWS"}));
+    while input.get("Marker") != Some(&Value::Null) {
+        let page = api.iam("ListPolicies", input.clone());
+        listed.extend(page["Policies"].as_array().unwrap().clone());
+        input["Marker"] = page["Marker"].clone();
+    }
     assert!(
-        listed
-            .to_string()
-            .contains("arn:aws:iam::aws:policy/service-role/AmazonECSTaskExecutionRolePolicy")
+        listed.iter().any(|it| it["Arn"]
+            == "arn:aws:iam::aws:policy/service-role/AmazonECSTaskExecutionRolePolicy")
     );
-    for policy in listed["Policies"].as_array().unwrap() {
+    for policy in &listed {
         let text = quorate_api::identity::rows::default_document(
             &api.state,
             &api.arn_scope,

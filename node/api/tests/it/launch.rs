@@ -442,10 +442,14 @@ fn a_cluster_without_instances_runs_confined_fargate_tasks_on_those_of_the_defau
             "{task}"
         );
     }
+    let waiting = api.ok("RunTask", launch("shop", "web", "FARGATE"))["tasks"][0].take();
     assert_eq!(
-        api.ok("RunTask", launch("shop", "web", "FARGATE"))["tasks"],
-        json!([]),
+        waiting["lastStatus"], "PROVISIONING",
         "its own group is on the instance"
+    );
+    api.ok(
+        "StopTask",
+        json!({"cluster": "shop", "task": waiting["taskArn"]}),
     );
     for (family, kind) in [("web", "EC2"), ("root", "FARGATE")] {
         assert_eq!(

@@ -62,6 +62,7 @@ mod settings;
 mod sites;
 mod speed;
 mod ssm;
+mod stacks;
 mod strangers;
 mod strategies;
 mod tags;

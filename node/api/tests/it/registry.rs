@@ -77,8 +77,8 @@ fn the_iam_resource_of_each_operation_names_members_of_its_input() {
             .resource
             .split('{')
             .skip(1)
-            .filter_map(|rest| rest.split('}').next());
-        // In SetRulePriorities, the member is inside each item of a list.
+            .filter_map(|rest| rest.split(['}', '.']).next());
+        // In SetRulePriorities, the member is inside each item of a list. Of a path, only the first member is checked.
         let members = members.filter(|_| row.name != "SetRulePriorities");
         for (member, model) in members.filter_map(|member| Some((member, row.model()?))) {
             assert_eq!(

@@ -107,6 +107,23 @@ pub struct SessionScope {
     /// The condition keys from the session's identity provider.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub provider_keys: Vec<(String, String)>,
+    /// Session tags, which override the role's tags.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<SessionTag>,
+}
+
+/// A tag of a session. Its members have short names in a session token, which must fit into an HTTP header.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionTag {
+    /// The tag's key.
+    #[serde(rename = "k")]
+    pub key: String,
+    /// The tag's value.
+    #[serde(rename = "v")]
+    pub value: String,
+    /// Whether the sessions that this session starts inherit the tag.
+    #[serde(rename = "t", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_transitive: bool,
 }
 
 impl SessionScope {

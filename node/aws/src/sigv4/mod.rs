@@ -30,7 +30,7 @@ pub use self::claim::single;
 use self::claim::{ALGORITHM, BODY_HASH, Claim, SECURITY_TOKEN, invalid};
 pub use self::credentials::{
     AccessKey, CallContext, KeyFinder, KnownKey, PROVIDER_PREFIX, Principal, SessionScope,
-    TASK_PREFIX, is_access_key,
+    SessionTag, TASK_PREFIX, is_access_key,
 };
 use self::keys::KeyRing;
 use crate::exception::{Exception, Kind};

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorate_responses::cloudwatch::{
-    DescribeAlarmHistoryOutput, DescribeAlarmsOutput, MetricAlarm,
+    DescribeAlarmHistoryOutput, DescribeAlarmsOutput, MetricAlarm, MetricDataQuery,
 };
 use serde_json::{Value, json};
 
@@ -27,6 +27,7 @@ fn condition(alarm: &MetricAlarm) -> String {
         "Minimum" => "lowest",
         "Maximum" => "highest",
         "SampleCount" => "number of samples of",
+        "" => &alarm.extended_statistic,
         _ => "average",
     };
     let comparison = match &*alarm.comparison_operator {
@@ -35,19 +36,48 @@ fn condition(alarm: &MetricAlarm) -> String {
         "LessThanOrEqualToThreshold" => "at most",
         _ => "at least",
     };
-    let (period, all) = (duration(alarm.period as f64), alarm.evaluation_periods);
+    let (period, all) = (duration(period_s(alarm) as f64), alarm.evaluation_periods);
     let span = match alarm.datapoints_to_alarm.unwrap_or(all) {
         _ if all == 1 => format!("over {period}"),
         needed if needed == all => format!("in {all} periods of {period} in a row"),
         needed => format!("in {needed} of the last {all} periods of {period}"),
     };
     let of = Vec::from_iter(alarm.dimensions.iter().map(|it| it.value.as_str())).join("/");
-    format!(
-        "the {statistic} {}{}{of} is {comparison} {} {span}",
-        alarm.metric_name,
-        if of.is_empty() { "" } else { " of " },
-        alarm.threshold
-    )
+    let watched = match returned(alarm) {
+        Some(query) => name_of(query).to_owned(),
+        None => format!(
+            "the {statistic} {}{}{of}",
+            alarm.metric_name,
+            if of.is_empty() { "" } else { " of " }
+        ),
+    };
+    format!("{watched} is {comparison} {} {span}", alarm.threshold)
+}
+
+/// The query whose result an alarm with metric math watches.
+fn returned(alarm: &MetricAlarm) -> Option<&MetricDataQuery> {
+    alarm
+        .metrics
+        .iter()
+        .find(|it| it.return_data != Some(false))
+}
+
+fn name_of(query: &MetricDataQuery) -> &str {
+    [&query.label, &query.expression]
+        .into_iter()
+        .find(|it| !it.is_empty())
+        .unwrap_or(&query.id)
+}
+
+fn period_s(alarm: &MetricAlarm) -> i64 {
+    let of_queries = alarm
+        .metrics
+        .iter()
+        .map(|it| it.period.max(it.metric_stat.period));
+    of_queries
+        .chain([alarm.period])
+        .find(|it| *it > 0)
+        .unwrap_or(60)
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
@@ -79,21 +109,20 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 async fn graph(cx: &Context, alarm: &MetricAlarm, stored: &Value) -> Markup {
     let window = Window {
         start_s: cx.clock_s
-            - (alarm.period * PERIODS_SHOWN.max(alarm.evaluation_periods)).min(86_400) as f64,
+            - (period_s(alarm) * PERIODS_SHOWN.max(alarm.evaluation_periods)).min(86_400) as f64,
         end_s: cx.clock_s,
-        period_s: alarm.period as f64,
+        period_s: period_s(alarm) as f64,
     };
     let metric = json!({"Namespace": alarm.namespace, "MetricName": alarm.metric_name, "Dimensions": stored["Dimensions"]});
-    let query = json!({"Id": "m", "MetricStat": {"Metric": metric, "Period": alarm.period, "Stat": alarm.statistic, "Unit": stored["Unit"]}});
-    let data = cx.send_if_allowed(call("cloudwatch", "GetMetricData", json!({"MetricDataQueries": [query], "StartTime": window.start_s, "EndTime": window.end_s}))).await;
+    let stat = format!("{}{}", alarm.statistic, alarm.extended_statistic);
+    let own = json!([{"Id": "m", "MetricStat": {"Metric": metric, "Period": alarm.period, "Stat": stat, "Unit": stored["Unit"]}}]);
+    let (queries, id, name) = match returned(alarm) {
+        Some(query) => (&stored["Metrics"], query.id.as_str(), name_of(query)),
+        None => (&own, "m", alarm.metric_name.as_str()),
+    };
+    let data = cx.send_if_allowed(call("cloudwatch", "GetMetricData", json!({"MetricDataQueries": queries, "StartTime": window.start_s, "EndTime": window.end_s}))).await;
     section("Graph", data, |data| {
-        let chart = with_threshold(
-            &alarm.metric_name,
-            "",
-            window,
-            &points(&data, "m"),
-            Some(alarm.threshold),
-        );
+        let chart = with_threshold(name, "", window, &points(&data, id), Some(alarm.threshold));
         card(
             "Graph",
             "The dashed line is the threshold.",

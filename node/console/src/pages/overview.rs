@@ -19,6 +19,10 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let attention = cx.read::<admin::Attention>(quorate("DescribeAttention", json!({})));
     let (nodes, items) = join!(control_plane::nodes(cx), attention);
     let (mut attention, mut clusters, mut unread) = (Vec::new(), Vec::new(), Vec::new());
+    let queues = items
+        .as_ref()
+        .map(|it| it.queues.clone())
+        .unwrap_or_default();
     match items {
         Ok(items) => attention = items.grouped(),
         Err(error) => {
@@ -71,6 +75,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         @for message in &unread { (notice(Tone::Warn, message)) }
         @if !attention.is_empty() { (List::new(cx, "Needs attention", items).show( "")) }
         @else if unread.is_empty() { (notice(Tone::Good, "Nothing needs attention.")) }
+                @for queue in &queues { p.hint { (queue.detail) " " a href=[link(cx, queue)] { "Show the oldest task" } } }
         @if unread.is_empty() || !clusters.is_empty() {
             (capacity(&clusters, nodes.ok().filter(|_| cx.at.is_none())))
             (List::new(cx, "Clusters", sizes).prefix("clusters.").show( empty_state("There is no cluster yet. The first machine that joins creates one:", "quorate token create")))
@@ -96,6 +101,7 @@ fn link(cx: &Context, item: &admin::AttentionItem) -> Option<String> {
     match item.kind.as_str() {
         "project" => in_cluster("projects"),
         "service" => in_cluster("services"),
+        "job" => in_cluster("tasks"),
         "instance" => in_cluster("instances"),
         "fleet" => Some(cx.link(&["instances"])),
         "load-balancer" if is_group => Some(cx.link(&["balancers"])),

@@ -6,15 +6,15 @@ use quorate_proto::monitoring::SeriesRange;
 use quorate_resources::autoscaling::{AdjustmentType, Policy};
 use quorate_resources::cloudwatch::{Alarm, AlarmState, Comparison, Statistic};
 use quorate_services::autoscaling::queries::{Query, resource_label, tracked_metric};
-use quorate_services::cloudwatch::metric::{MetricId, Samples};
+use quorate_services::cloudwatch::math::Window;
+use quorate_services::cloudwatch::metric::Samples;
 
 use super::decide::{Adjustment, Tracking, Triggered};
 
 /// AWS's default for ECS.
 const COOLDOWN_DEFAULT_S: u64 = 300;
-/// The minimum and maximum of the scale-in window, which otherwise equals the cooldown. Ten-second buckets are retained for only
-/// 15 minutes.
-const LOOK_BACK_S: (u64, u64) = (60, 780);
+/// As on AWS, the load must be low for this long before a scale-in, whatever the cooldown is.
+const SCALE_IN_WINDOW_S: i64 = 15 * 60;
 
 /// The id of the target group that takes turns with `group` in blue/green deployments.
 fn alternate_group(targets: &[TargetSpec], group: &str) -> Option<String> {
@@ -42,6 +42,7 @@ pub(super) struct Signal {
     policy: Policy,
     alarm: Option<Alarm>,
     query: Query,
+    window: Window,
     /// The sample ranges to read, starting with the policy's metric. A request count policy also reads the service's CPU, which
     /// shows that its agents report, and any alternate target group.
     pub(super) ranges: Vec<SeriesRange>,
@@ -52,19 +53,18 @@ impl Signal {
     pub(super) fn tracking(policy: &Policy, targets: &[TargetSpec], now: Millis) -> Option<Self> {
         let (configuration, resource_id) = (policy.tracking.as_ref()?, &policy.target.resource_id);
         let query = tracked_metric(configuration, resource_id).ok()?;
-        let periods = cooldown_s(configuration.scale_in_cooldown)
-            .clamp(LOOK_BACK_S.0, LOOK_BACK_S.1) as i64
-            / query.period_s;
-        let mut ranges = vec![query.range(periods, now)];
+        let window = query.window(SCALE_IN_WINDOW_S / query.period_s, now);
+        let mut ranges = query.ranges(window);
         if let Some((balancer, group)) = resource_label(configuration) {
-            ranges.push(Query::of_service("CPUUtilization", resource_id).range(periods, now));
+            ranges.extend(Query::of_service("CPUUtilization", resource_id).ranges(window));
+            let other = alternate_group(targets, group).into_iter();
             ranges.extend(
-                alternate_group(targets, group)
-                    .map(|other| Query::of_requests(balancer, &other).range(periods, now)),
+                other.flat_map(|other| Query::of_requests(balancer, &other).ranges(window)),
             );
         }
         Some(Self {
             policy: policy.clone(),
+            window,
             alarm: None,
             query,
             ranges,
@@ -73,16 +73,13 @@ impl Signal {
 
     pub(super) fn step(policy: &Policy, alarm: &Alarm, now: Millis) -> Option<Self> {
         policy.steps.as_ref()?;
-        let query = Query::new(
-            MetricId::of(alarm),
-            alarm.unit.clone(),
-            alarm.statistic,
-            alarm.period,
-        );
+        let query = Query::new(&alarm.queries()).ok()?;
+        let window = query.window(alarm.condition.evaluation_periods + 1, now);
         Some(Self {
             policy: policy.clone(),
             alarm: Some(alarm.clone()),
-            ranges: vec![query.range(alarm.condition.evaluation_periods + 1, now)],
+            ranges: query.ranges(window),
+            window,
             query,
         })
     }
@@ -94,15 +91,15 @@ impl Signal {
         samples: &[Samples],
         tasks_since: impl Fn(Millis) -> u64,
     ) -> Option<Tracking> {
-        let (configuration, range, period_s) = (
+        let (configuration, window, period_s) = (
             self.policy.tracking.as_ref()?,
-            &self.ranges[0],
+            self.window,
             self.query.period_s,
         );
-        let mut values = self.query.values(range, &samples[0]);
-        if let Some(cpu) = samples.get(1) {
-            let reports = Query::of_service("", "").values(range, cpu);
-            let alternate = samples.get(2).map(|other| self.query.values(range, other));
+        let mut values = self.query.values(window, samples);
+        if resource_label(configuration).is_some() {
+            let reports = Query::of_service("", "").values(window, &samples[1..]);
+            let alternate = (samples.len() > 2).then(|| self.query.values(window, &samples[2..]));
             for (age, value) in values.iter_mut().enumerate() {
                 let other = alternate.as_ref().and_then(|values| values[age]);
                 *value = requests_per_minute([*value, other], reports[age].is_some(), period_s);
@@ -111,12 +108,12 @@ impl Signal {
         let recent = if period_s < 60 { 2 } else { 1 };
         Some(Tracking {
             name: self.policy.policy_name.clone(),
-            metric: self.query.id.name().to_owned(),
+            metric: self.query.name.clone(),
             target: configuration.target_value,
             period_ms: period_s as u64 * 1000,
             values,
             recent: recent as usize,
-            tasks: tasks_since(Millis((range.end_s - recent * period_s) as u64 * 1000)),
+            tasks: tasks_since(Millis((window.end_s - recent * period_s) as u64 * 1000)),
             out_cooldown_ms: cooldown_s(configuration.scale_out_cooldown) * 1000,
             in_cooldown_ms: (configuration.disable_scale_in != Some(true))
                 .then(|| cooldown_s(configuration.scale_in_cooldown) * 1000),
@@ -128,7 +125,7 @@ impl Signal {
         // The aggregation is over the alarm's data points, not over samples.
         let points = self
             .query
-            .values(&self.ranges[0], &samples[0])
+            .values(self.window, samples)
             .into_iter()
             .flatten()
             .take(alarm.condition.evaluation_periods as usize);
@@ -171,9 +168,7 @@ impl Signal {
             name: name.clone(),
             cause: format!(
                 "monitor alarm {} in state {} triggered policy {name}: {} {figure}, and the threshold is {threshold}",
-                alarm.alarm_name,
-                alarm.status.state_value,
-                self.query.id.name()
+                alarm.alarm_name, alarm.status.state_value, self.query.name
             ),
             adjustment: match configuration.adjustment_type? {
                 AdjustmentType::Exact => Adjustment::To(amount.unsigned_abs()),

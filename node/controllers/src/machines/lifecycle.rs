@@ -45,18 +45,21 @@ pub(super) fn backoff_ms(failures: u32) -> u64 {
 /// Adds a machine and its single-use token.
 pub(super) fn create(
     cx: &Context<'_>,
-    provider: &ProviderName,
+    provider: Option<&ProviderName>,
     policy: &Policy,
     step: &mut FleetChange,
 ) {
     let machine = Machine {
-        provider: provider.clone(),
+        provider: provider.cloned(),
         cluster: step.cluster.clone(),
         group: policy.group.clone(),
         token: tokens::issue_for_machine(
             cx,
             &step.cluster,
-            cx.arn_scope.provider(provider),
+            provider.map_or_else(
+                || format!("Auto Scaling group {}", policy.group),
+                |it| cx.arn_scope.provider(it),
+            ),
             policy.limits.join_timeout_ms,
             &mut step.changes,
         ),
@@ -69,7 +72,11 @@ pub(super) fn create(
         retry_at: cx.now,
     };
     step.changes.put(&Record::new(
-        &format!("{provider}/{}", machine.token),
+        &format!(
+            "{}/{}",
+            provider.map_or("@", |it| it.as_str()),
+            machine.token
+        ),
         machine,
     ));
 }
@@ -114,13 +121,8 @@ pub(super) fn advance(
     match (machine.status, machine.instance(cx.state)) {
         (_, Some(instance)) if is_new => {
             machine.enter(Status::Running, cx.now);
-            let mark = InstanceAttribute {
-                instance: instance.id,
-                name: PROVIDER.to_owned(),
-                value: machine.provider.to_string(),
-            };
             step.commands.push(Command::PutAttributes {
-                attributes: vec![mark],
+                attributes: vec![mark(machine, instance)],
             });
             step.emit(
                 "MACHINE_JOINED",
@@ -138,7 +140,9 @@ pub(super) fn advance(
             destroy(cx, machine, step);
         }
         (Status::Running | Status::Draining, None) => destroy(cx, machine, step),
-        (Status::Running, Some(instance)) if is_lost(cx, instance, limit_ms) => {
+        (Status::Running, Some(instance))
+            if policy.may_replace && is_lost(cx, instance, limit_ms) =>
+        {
             step.emit(
                 "MACHINE_FAILED",
                 format!(
@@ -170,6 +174,19 @@ pub(super) fn advance(
     }
     step.changes.put(record);
     true
+}
+
+/// The attribute that puts a machine's instance into its capacity provider or its Auto Scaling group.
+fn mark(machine: &Machine, instance: &Instance) -> InstanceAttribute {
+    let (name, value) = match &machine.provider {
+        Some(provider) => (PROVIDER, provider.to_string()),
+        None => (quorate_core::placement::GROUP, machine.group.clone()),
+    };
+    InstanceAttribute {
+        instance: instance.id,
+        name: name.to_owned(),
+        value,
+    }
 }
 
 /// Whether a machine has been failing long enough to be destroyed. This is never true if it holds a sticky volume, if a roll is
@@ -228,7 +245,7 @@ pub fn finish_call(
     let machine = &mut record.data;
     let (name, mut step) = (
         machine.name(),
-        FleetChange::new(&machine.cluster, Some(&machine.provider)),
+        FleetChange::new(&machine.cluster, machine.provider.as_ref()),
     );
     match result {
         Ok(()) if status == Status::Creating => machine.enter(Status::Joining, now),

@@ -1,26 +1,21 @@
-//! Managed scaling: how many machines a capacity provider needs, and which to create or remove.
+//! Managed scaling: how many machines a capacity provider or an Auto Scaling group needs, and which to create or remove.
 
 mod demand;
 mod lifecycle;
+mod size;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use quorate_core::documents::{Overrides, Scheduling};
-use quorate_core::ids::ClusterName;
-use quorate_core::placement::{Constraint, Need, Pool, Rules};
-use quorate_core::state::{
-    CapacityProvider, Instance, InstanceStatus, ProviderStatus, Task, WaitingTask,
-};
+use quorate_core::state::ProviderStatus;
 use quorate_core::{IdGenerator, State, StateVersion};
 use quorate_services::Context;
-use quorate_services::fleet::scaling::{
-    Machine, Scaling, Status, is_enabled, machines_of, settings,
-};
+use quorate_services::auto_scaling::Group;
+use quorate_services::fleet::scaling::{Machine, Scaled, Scaling, Status, forget_group, settings};
 use quorate_services::records::Record;
 
-use self::demand::{Demand, machines_needed};
 use self::lifecycle::backoff_ms;
 pub use self::lifecycle::{ProviderCall, finish_call};
+use self::size::{Capacity, scale};
 use crate::fleet_change::FleetChange;
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
@@ -58,18 +53,47 @@ impl Controller for Machines {
             },
             Step::waiting_for(Wake::Always),
         );
-        for provider in cx
-            .state
-            .providers()
-            .filter(|_| cx.state.version() >= StateVersion::FLEET)
-        {
-            reconcile(&cx, provider, &self.0, &mut step);
+        if cx.state.version() >= StateVersion::FLEET {
+            // Groups that share an entry also share its `max`, so each group gets only what the earlier groups have left.
+            let mut rooms =
+                BTreeMap::from_iter(self.0.iter().map(|(key, limits)| (key, limits.max)));
+            for machine in Record::<Machine>::list(cx.state, "") {
+                if let Some(room) =
+                    setting_of(&self.0, &machine.data.group).and_then(|(key, _)| rooms.get_mut(key))
+                {
+                    *room = room.saturating_sub(1);
+                }
+            }
+            for scaled in Scaled::all(cx.state) {
+                let entry = setting_of(&self.0, &scaled.name);
+                let policy =
+                    entry.map(|(key, limits)| Policy::of(cx.state, &scaled, *limits, rooms[key]));
+                let created = reconcile(&cx, &scaled, policy, &mut step);
+                if let Some(room) = entry.and_then(|(key, _)| rooms.get_mut(key)) {
+                    *room -= created;
+                }
+            }
         }
         step
     }
 }
 
-/// A scaling group's limits from the node's settings. They take the place of an AWS Auto Scaling group.
+/// The entry of `scaling-groups` for a group, and its key. A key that ends in `*` matches the names that begin like the key, and the
+/// longest key wins.
+pub fn setting_of<'a, T>(
+    settings: &'a BTreeMap<String, T>,
+    group: &str,
+) -> Option<(&'a String, &'a T)> {
+    let matching = settings.iter().filter(|(key, _)| {
+        key.strip_suffix('*')
+            .is_some_and(|it| group.starts_with(it))
+    });
+    settings
+        .get_key_value(group)
+        .or(matching.max_by_key(|(key, _)| key.len()))
+}
+
+/// A scaling group's limits from the node's settings. The sizes of an Auto Scaling group apply only within these limits.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupLimits {
     /// The minimum number of machines.
@@ -82,10 +106,18 @@ pub struct GroupLimits {
     pub scale_in_after_ms: u64,
 }
 
-/// `autoScalingGroupProvider`, with ECS's defaults.
+/// `autoScalingGroupProvider` with ECS's defaults, and the limits of the scaling group.
 struct Policy {
     group: String,
     limits: GroupLimits,
+    /// How many more machines the `max` of the node's setting allows.
+    room: usize,
+    /// The size, if it is an Auto Scaling group's desired capacity, and does not follow the tasks.
+    fixed_size: Option<usize>,
+    may_create: bool,
+    may_remove: bool,
+    /// Whether a machine that stays disconnected is destroyed.
+    may_replace: bool,
     target_percent: usize,
     step_min: usize,
     step_max: usize,
@@ -95,8 +127,21 @@ struct Policy {
 }
 
 impl Policy {
-    fn of(provider: &CapacityProvider, group: &str, limits: GroupLimits) -> Self {
-        let settings = settings(provider);
+    fn of(state: &State, scaled: &Scaled<'_>, mut limits: GroupLimits, room: usize) -> Self {
+        let group = scaled.group.as_ref().map(|it| &it.data);
+        if let Some(group) = group {
+            limits.max = limits.max.min(group.max());
+            limits.min = limits.min.max(group.min()).min(limits.max);
+        }
+        let follows_tasks = scaled.follows_tasks() && scaled.attached(state).is_some();
+        let provider = scaled
+            .provider
+            .filter(|_| group.is_none_or(|it| follows_tasks && !it.is_deleted()));
+        let settings = scaled
+            .provider
+            .filter(|_| !group.is_some_and(Group::is_deleted))
+            .map(settings)
+            .unwrap_or_default();
         let number = |member: &str, default: u64| {
             settings["managedScaling"][member]
                 .as_u64()
@@ -106,44 +151,67 @@ impl Policy {
             usize::try_from(number(member, default).max(1)).unwrap_or(usize::MAX)
         };
         Self {
-            group: group.to_owned(),
+            group: scaled.name.clone(),
             limits,
+            room,
+            fixed_size: group
+                .filter(|_| provider.is_none())
+                .map(|it| it.desired().clamp(limits.min, limits.max)),
+            may_create: !group.is_some_and(|it| it.is_suspended("Launch")),
+            may_remove: !group.is_some_and(|it| it.is_suspended("Terminate")),
+            may_replace: !group.is_some_and(|it| {
+                ["Terminate", "HealthCheck", "ReplaceUnhealthy"]
+                    .iter()
+                    .any(|name| it.is_suspended(name))
+            }),
             target_percent: count("targetCapacity", 100).min(100),
             step_min: count("minimumScalingStepSize", 1),
             step_max: count("maximumScalingStepSize", 10_000),
-            warmup_ms: number("instanceWarmupPeriod", 300).saturating_mul(1000),
+            warmup_ms: number(
+                "instanceWarmupPeriod",
+                if provider.is_some() { 300 } else { 0 },
+            )
+            .saturating_mul(1000),
             drains: settings["managedDraining"] != "DISABLED",
             protects: settings["managedTerminationProtection"] == "ENABLED",
         }
     }
 }
 
-/// Scales one capacity provider. A deleted or detached provider loses its machines. A provider whose scaling is disabled keeps them.
+/// Scales one Auto Scaling group or capacity provider. A deleted or detached provider without an Auto Scaling group loses its
+/// machines. A provider whose scaling is disabled keeps them. Returns the number of machines that it creates.
 fn reconcile(
     cx: &Context<'_>,
-    provider: &CapacityProvider,
-    groups: &BTreeMap<String, GroupLimits>,
+    scaled: &Scaled<'_>,
+    policy: Option<Policy>,
     decisions: &mut Step,
-) {
-    let (mut machines, is_enabled) = (machines_of(cx.state, provider), is_enabled(provider));
-    let attached = cx
-        .state
-        .clusters()
-        .find(|one| one.capacity.providers.contains(&provider.name))
-        .map(|one| &one.name);
-    let cluster = attached
-        .filter(|_| is_enabled)
-        .or(machines.first().map(|one| &one.data.cluster));
-    let (Some(cluster), Some(group)) = (cluster.cloned(), provider.spec.group.as_deref()) else {
-        return;
+) -> usize {
+    let mut machines = scaled.machines(cx.state);
+    if let Some(group) = scaled
+        .group
+        .as_ref()
+        .filter(|it| it.data.is_deleted() && machines.is_empty())
+    {
+        let mut changes = quorate_services::records::Changes::default();
+        changes.delete(group);
+        forget_group(cx.state, &scaled.name, &mut changes);
+        decisions.commands.push(changes.into_command());
+        return 0;
+    }
+    let attached = scaled.attached(cx.state);
+    let cluster = scaled
+        .cluster_of_group(cx.state)
+        .or(attached.clone().filter(|_| scaled.follows_tasks()));
+    let Some(cluster) = cluster.or(machines.first().map(|one| one.data.cluster.clone())) else {
+        return 0;
     };
-    let mut record = Record::get(cx.state, provider.name.as_str())
-        .unwrap_or_else(|| Record::new(provider.name.as_str(), Scaling::default()));
+    let mut record = scaled.scaling(cx.state);
     let (before, scaling) = (record.data.clone(), &mut record.data);
-    let mut step = FleetChange::new(&cluster, Some(&provider.name));
+    let mut step = FleetChange::new(&cluster, scaled.provider.map(|it| &it.name));
+
+    scaling.is_configured = policy.is_some() && scaled.group.is_some();
     let mut has_changed = false;
-    if let Some(limits) = groups.get(group) {
-        let policy = Policy::of(provider, group, *limits);
+    if let Some(policy) = policy {
         has_changed = advance_machines(scaling, cx, &mut machines, &policy, &mut step);
         if !has_changed {
             decisions.calls.extend(
@@ -152,24 +220,25 @@ fn reconcile(
                     .filter_map(|machine| lifecycle::call(cx, machine))
                     .map(Call::Provider),
             );
-            if is_enabled || provider.status == ProviderStatus::Inactive {
-                let pool = Capacity::of(cx.state, provider, &cluster, attached.is_some());
+            let is_deleted = scaled
+                .provider
+                .is_some_and(|it| it.status == ProviderStatus::Inactive);
+            if scaled.group.is_some() || scaled.follows_tasks() || is_deleted {
+                let pool = Capacity::of(
+                    cx.state,
+                    scaled,
+                    &cluster,
+                    attached.is_some() || scaled.group.is_some(),
+                );
                 has_changed = scale(scaling, cx, &pool, &mut machines, &policy, &mut step);
+                has_changed |= policy.fixed_size.is_none()
+                    && store_desired(scaled, scaling.desired, &mut step);
             }
         }
     } else {
-        scaling.problem = format!(
-            "managed scaling is not applied: the leader's setting scaling-groups has no group {group}. Add the group to scaling-groups in node.toml on every node, and restart the nodes one at a time"
-        );
+        scaling.problem = unconfigured(scaled, &machines).unwrap_or_default();
     }
-    let is_settled = |machine: &Record<Machine>| {
-        machine.data.status == Status::Running
-            && machine
-                .data
-                .instance(cx.state)
-                .is_some_and(|one| one.connected && one.runtime_outage.is_none())
-    };
-    if !machines.iter().all(is_settled)
+    if !machines.iter().all(|it| is_settled(cx.state, &it.data))
         || scaling.surplus_since.is_some()
         || scaling.paused_until > Some(cx.now)
     {
@@ -178,99 +247,39 @@ fn reconcile(
     if scaling.problem != before.problem && !scaling.problem.is_empty() {
         step.emit("SCALING_FAILED", scaling.problem.clone());
     }
+    let created = step
+        .changes
+        .created()
+        .filter(|it| it.kind == <Machine as quorate_services::records::Resource>::KIND)
+        .count();
     if has_changed || *scaling != before {
         step.changes.put(&record);
         decisions.commands.push(step.into_command());
     }
+    created
 }
 
-/// A provider's instances and waiting tasks.
-struct Capacity<'a> {
-    provider: &'a CapacityProvider,
-    is_attached: bool,
-    /// The instances that accept tasks, including those that the operator assigned to this provider by hand.
-    usable: usize,
-    /// The usable instances that hold volume data or run tasks other than daemons.
-    busy: usize,
-    /// Empty machines that the waiting tasks need.
-    needed: usize,
-    too_large: usize,
+/// As in ECS, managed scaling sets the group's desired capacity. The group therefore keeps its size if managed scaling is turned off.
+fn store_desired(scaled: &Scaled<'_>, desired: usize, step: &mut FleetChange) -> bool {
+    let changed = scaled
+        .group
+        .clone()
+        .and_then(|mut it| it.data.set_desired(desired).then_some(it));
+    changed.inspect(|it| step.changes.put(it)).is_some()
 }
 
-impl<'a> Capacity<'a> {
-    fn of(
-        state: &State,
-        provider: &'a CapacityProvider,
-        cluster: &ClusterName,
-        is_attached: bool,
-    ) -> Self {
-        let pool = Pool::of(state, &provider.name);
-        let marked: Vec<&Instance> = state
-            .instances_in(cluster)
-            .filter(|one| {
-                one.status != InstanceStatus::Inactive
-                    && pool.as_ref().is_some_and(|pool| pool.is_marked(one))
-            })
-            .collect();
-        let newest = marked
-            .iter()
-            .max_by_key(|one| one.registered_at)
-            .map(|one| &one.registered);
-        let waiting = state
-            .waiting_in(cluster)
-            .filter(|task| task.new.wish.provider == provider.name);
-        let size = newest.map(|has| [has.cpu_units, has.memory_mib, has.gpus]);
-        let (needed, too_large) =
-            machines_needed(waiting.map(|task| demand(state, task)).collect(), size);
-        // A disconnected instance still counts while it holds tasks, so that an agent restart does not create a machine.
-        let usable = marked.iter().filter(|one| {
-            one.status == InstanceStatus::Active && (one.takes_tasks() || is_busy(state, one))
-        });
-        Self {
-            provider,
-            is_attached,
-            usable: usable.clone().count(),
-            busy: usable.filter(|one| is_busy(state, one)).count(),
-            needed,
-            too_large,
-        }
-    }
+/// The problem of a group that `scaling-groups` lacks. An Auto Scaling group that is only a record has none.
+fn unconfigured(scaled: &Scaled<'_>, machines: &[Record<Machine>]) -> Option<String> {
+    (scaled.group.is_none() || scaled.follows_tasks() || !machines.is_empty()).then(|| format!(
+"managed scaling is not applied: the leader's setting scaling-groups has no group {}. Add the group to scaling-groups in node.toml on every node, and restart the nodes one at a time", scaled.name
+))
 }
 
-fn is_busy(state: &State, instance: &Instance) -> bool {
-    let is_daemon = |task: &Task| {
-        task.service_key()
-            .and_then(|key| state.service(&key))
-            .is_some_and(|one| one.spec.scheduling == Scheduling::Daemon)
-    };
-    instance.has_volume_data() || !state.live_tasks_on(&instance.id).all(is_daemon)
-}
-
-fn demand(state: &State, task: &WaitingTask) -> Demand {
-    let (wish, reserved, mut exclusive) = (&task.new.wish, &task.new.reserved, BTreeSet::new());
-    if let Some(definition) = state.definition(&wish.definition) {
-        let need = Need::of(
-            state,
-            &task.new.cluster,
-            definition,
-            &Overrides::default(),
-            &wish.network,
-        );
-        exclusive.extend(
-            need.ports
-                .iter()
-                .filter(|port| port.host_port > 0)
-                .map(|port| format!("{}/{}", port.host_port, port.protocol.as_str())),
-        );
-        let rules = Rules::read(&definition.spec, &wish.constraints, &wish.strategies);
-        if rules.is_ok_and(|rules| rules.constraints.contains(&Constraint::DistinctInstance)) {
-            exclusive.insert(format!("group {}", wish.group));
-        }
-    }
-    Demand {
-        size: [reserved.cpu_units, reserved.memory_mib, reserved.gpus],
-        exclusive,
-    }
+fn is_settled(state: &State, machine: &Machine) -> bool {
+    machine.status == Status::Running
+        && machine
+            .instance(state)
+            .is_some_and(|one| one.connected && one.runtime_outage.is_none())
 }
 
 /// Advances each machine's lifecycle. Returns whether any machine changed.
@@ -296,177 +305,4 @@ fn advance_machines(
         }
     }
     changed > 0
-}
-
-/// Creates or drains machines to reach the target capacity. Returns whether any machine changed.
-fn scale(
-    scaling: &mut Scaling,
-    cx: &Context<'_>,
-    pool: &Capacity<'_>,
-    machines: &mut [Record<Machine>],
-    policy: &Policy,
-    step: &mut FleetChange,
-) -> bool {
-    let count = |wanted: &[Status]| {
-        machines
-            .iter()
-            .filter(|one| wanted.contains(&one.data.status))
-            .count()
-    };
-    let starting = count(&[Status::Creating, Status::Joining]);
-    let running = count(&[Status::Running]);
-    let GroupLimits { min, max, .. } = policy.limits;
-    scaling.desired = if pool.is_attached {
-        ((pool.busy + pool.needed) * 100)
-            .div_ceil(policy.target_percent)
-            .max(min)
-    } else {
-        0
-    };
-    // A deleted provider may still have machines in the same group.
-    let in_group = Record::<Machine>::list(cx.state, "")
-        .filter(|one| one.data.group == policy.group)
-        .count();
-    let clusters = cx
-        .state
-        .clusters()
-        .filter(|one| one.capacity.providers.contains(&pool.provider.name))
-        .count();
-    let (missing, room) = (
-        scaling.desired.saturating_sub(pool.usable + starting),
-        max.saturating_sub(in_group),
-    );
-    scaling.problem = match () {
-        () if clusters > 1 => format!(
-            "the capacity provider is attached to several clusters, and only {} gets machines",
-            step.cluster
-        ),
-        () if pool.too_large > 0 => {
-            "some waiting tasks need more CPU, memory or GPUs than a single machine has".to_owned()
-        }
-        () if missing > 0 && pool.needed > 0 && starting + running >= max => {
-            format!("tasks are waiting, and the group has its maximum of {max} machines")
-        }
-        () => String::new(),
-    };
-    let figures = format!(
-        "{} instances are busy, waiting tasks need {} more, and targetCapacity is {}",
-        pool.busy, pool.needed, policy.target_percent
-    );
-    if missing > 0 && room > 0 && scaling.paused_until.is_none_or(|until| until <= cx.now) {
-        let created = missing
-            .max(policy.step_min)
-            .min(policy.step_max)
-            .min(room)
-            .min(CHANGES_MAX);
-        (0..created).for_each(|_| lifecycle::create(cx, &pool.provider.name, policy, step));
-        step.emit(
-            "SCALE_OUT",
-            format!("creating {created} machines: {figures}"),
-        );
-        scaling.surplus_since = None;
-        return true;
-    }
-    let removed = scale_in(scaling, cx, pool, machines, running, policy, step);
-    if removed > 0 {
-        step.emit(
-            "SCALE_IN",
-            format!("removing {removed} machines: {figures}"),
-        );
-    }
-    removed > 0
-}
-
-/// Removes surplus machines once the surplus has lasted long enough. Returns how many it removes.
-fn scale_in(
-    scaling: &mut Scaling,
-    cx: &Context<'_>,
-    pool: &Capacity<'_>,
-    machines: &mut [Record<Machine>],
-    running: usize,
-    policy: &Policy,
-    step: &mut FleetChange,
-) -> usize {
-    let max = policy.limits.max;
-    // Machines beyond the maximum, or in a cluster that the provider has left, are removed even if they are busy.
-    let home = pool.is_attached.then(|| step.cluster.clone());
-    let strays = machines
-        .iter()
-        .filter(|one| {
-            one.data.status == Status::Running && Some(&one.data.cluster) != home.as_ref()
-        })
-        .count();
-    let excess = running.saturating_sub(max).max(strays);
-    let spare = pool
-        .usable
-        .saturating_sub(scaling.desired)
-        .max(running.saturating_sub(max));
-    let surplus = spare.max(excess);
-    scaling.surplus_since = (surplus > 0).then(|| scaling.surplus_since.unwrap_or(cx.now));
-    let wait_ms = if pool.provider.status == ProviderStatus::Inactive {
-        0
-    } else {
-        policy.limits.scale_in_after_ms
-    };
-    if scaling
-        .surplus_since
-        .is_none_or(|since| cx.now.since_ms(since) < wait_ms)
-    {
-        return 0;
-    }
-    remove(
-        cx,
-        machines,
-        home.as_ref(),
-        [
-            surplus.min(policy.step_max),
-            spare,
-            if policy.protects { 0 } else { excess },
-        ],
-        step,
-    )
-}
-
-/// Drains up to `count` machines, and returns how many. Machines outside the `home` cluster come first, and idle machines come
-/// before busy machines.
-///
-/// A busy machine is drained only if it is among the first `forced`. A machine with a sticky volume is never drained. In `home`,
-/// only `spare` machines are drained, and an instance that someone else has drained is kept.
-fn remove(
-    cx: &Context<'_>,
-    machines: &mut [Record<Machine>],
-    home: Option<&ClusterName>,
-    [count, spare, forced]: [usize; 3],
-    step: &mut FleetChange,
-) -> usize {
-    let mut candidates = Vec::new();
-    for machine in machines
-        .iter_mut()
-        .filter(|one| one.data.status == Status::Running)
-    {
-        let is_home = Some(&machine.data.cluster) == home;
-        let may_go = |one: &&Instance| {
-            !one.has_volume_data() && (one.status == InstanceStatus::Active || !is_home)
-        };
-        if let Some(instance) = machine.data.instance(cx.state).filter(may_go) {
-            let is_busy = is_busy(cx.state, instance);
-            candidates.extend((!is_busy || forced > 0).then(|| {
-                (
-                    (is_home, is_busy, cx.state.live_task_count(&instance.id)),
-                    machine,
-                )
-            }));
-        }
-    }
-    candidates.sort_by_key(|(order, _)| *order);
-    let chosen = candidates
-        .into_iter()
-        .take(count.min(CHANGES_MAX))
-        .enumerate()
-        .filter(|(place, ((is_home, is_busy, _), _))| {
-            *place < forced || !is_busy && (!is_home || *place < spare)
-        });
-    chosen
-        .map(|(_, (_, machine))| lifecycle::drain(cx, machine, step))
-        .count()
 }

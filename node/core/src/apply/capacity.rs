@@ -129,7 +129,7 @@ impl Applier<'_> {
         let mut services = self.state.deployed_on();
         tasks.any(|task| {
             task.last != TaskStatus::Stopped && task.provider.as_ref() == Some(provider)
-        }) || waiting.any(|task| task.new.wish.provider == *provider)
+        }) || waiting.any(|task| task.new.wish.named_provider() == Some(provider))
             || services.any(|(of, name)| of == cluster && name == provider)
     }
 }

@@ -393,7 +393,7 @@ fn waits_for(task: &WaitingTask, new: &NewTask) -> bool {
     task.stopped.is_none()
         && task.new.cluster == new.cluster
         && demand.definition == new.definition
-        && Some(&demand.provider) == new.provider.as_ref()
+        && demand.named_provider() == new.provider.as_ref()
 }
 
 fn new_container(new: &NewContainer) -> Container {

@@ -28,7 +28,7 @@ impl Applier<'_> {
             if definition.status != DefinitionStatus::Active && service.is_none() {
                 return Err(Rejection::DefinitionInactive(id.clone()));
             }
-            self.check_attached(&new.cluster, Some(&new.wish.provider))?;
+            self.check_attached(&new.cluster, new.wish.named_provider())?;
             let is_known = self.state.cluster_of_task(&new.id).is_some();
             if !ids.insert(new.id) || is_known || new.service_key().as_ref() != service {
                 return Err(Rejection::QueueMoved(new.cluster.clone()));
@@ -93,6 +93,10 @@ impl Applier<'_> {
             self.now
         };
         self.state.put_queue(queue);
+        for (id, reason) in &step.expired {
+            // A task that was stopped and deleted meanwhile needs nothing more.
+            let _ = self.stop_waiting(*id, StopCode::TaskFailedToStart, reason);
+        }
         self.close_queue(&step.cluster);
         Ok(Reply::Done)
     }

@@ -57,6 +57,17 @@ impl NewWaiting {
         }
     }
 
+    /// The task's CPU and memory, for messages.
+    #[must_use]
+    pub fn size(&self) -> String {
+        let Reservation {
+            cpu_units,
+            memory_mib,
+            ..
+        } = self.reserved;
+        format!("{cpu_units} CPU units and {memory_mib} MiB")
+    }
+
     /// The key of the task's service, if any.
     #[must_use]
     pub fn service_key(&self) -> Option<ServiceKey> {
@@ -86,6 +97,17 @@ pub struct TaskDemand {
     /// awsvpcConfiguration of the call.
     #[serde(default, skip_serializing_if = "NetworkRequest::is_empty")]
     pub network: NetworkRequest,
+    /// The call had the launch type FARGATE, and no strategy. `provider` then only selects the instances.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_by_launch_type: bool,
+}
+
+impl TaskDemand {
+    /// The capacity provider that the call's strategy named.
+    #[must_use]
+    pub fn named_provider(&self) -> Option<&ProviderName> {
+        (!self.is_by_launch_type).then_some(&self.provider)
+    }
 }
 
 /// The result of one pass over a cluster's waiting tasks. Applied atomically.
@@ -99,6 +121,9 @@ pub struct QueueStep {
     pub seen_changes: u64,
     /// The placed tasks, which keep the ids that they had while waiting.
     pub tasks: Vec<NewTask>,
+    /// The tasks that have waited too long, each with the reason for its stop.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expired: Vec<(TaskId, String)>,
     /// When to reconcile the queue again, if nothing changes earlier.
     pub look_at: Millis,
 }

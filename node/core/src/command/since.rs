@@ -70,6 +70,12 @@ impl Command {
             Command::Observe { tasks, .. } if tasks.iter().any(|task| task.is_steady) => {
                 StateVersion::RESILIENCE
             }
+            Command::QueueTasks { waiting, .. }
+                if waiting.iter().any(|it| it.wish.is_by_launch_type) =>
+            {
+                StateVersion::CLIENTS
+            }
+            Command::PlaceTasks(step) if !step.expired.is_empty() => StateVersion::CLIENTS,
             Command::ReportPull(_) => StateVersion::SITES,
             Command::DistrustVolumes => StateVersion::RESTORES,
             Command::ChangeVolume(change)

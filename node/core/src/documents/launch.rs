@@ -88,6 +88,7 @@ fn apply_override(container: &mut LaunchContainer, change: &ContainerOverride) {
     }
     // Terraform sends 0 for a size that is not set.
     let set = |size: Option<u64>| size.filter(|size| *size > 0);
+    container.gpus = change.gpus().unwrap_or(container.gpus);
     container.cpu_units = set(change.cpu).unwrap_or(container.cpu_units);
     container.memory_mib = set(change.memory).unwrap_or(container.memory_mib);
     container.memory_reservation_mib =

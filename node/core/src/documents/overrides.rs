@@ -40,6 +40,22 @@ pub struct ContainerOverride {
     pub memory_reservation: Option<u64>,
     /// Replaces the definition's environment files, unless this list is empty.
     pub environment_files: Vec<Value>,
+    /// Replaces the definition's GPUs, unless this list is empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resource_requirements: Vec<Value>,
+}
+
+impl ContainerOverride {
+    /// The number of GPUs that the override asks for.
+    #[must_use]
+    pub fn gpus(&self) -> Option<u64> {
+        let count = self.resource_requirements.first()?["value"]
+            .as_str()?
+            .trim()
+            .parse()
+            .ok();
+        count.filter(|count| *count > 0)
+    }
 }
 
 /// A variable.

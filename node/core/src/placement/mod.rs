@@ -11,6 +11,7 @@
 mod expression;
 mod feasible;
 mod groups;
+mod hold;
 mod order;
 mod platform;
 mod pool;
@@ -24,6 +25,8 @@ mod why;
 
 pub use expression::{EXPRESSION_MAX_CHARS, Expression, ExpressionError, Facts};
 pub use feasible::Refusal;
+pub(crate) use hold::hold;
+pub use hold::may_fit_later;
 pub use order::Order;
 pub use platform::ImagePlatforms;
 pub use pool::{GROUP, PROVIDER, Pool};

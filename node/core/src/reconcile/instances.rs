@@ -6,7 +6,7 @@ use quorate_bugs::{Bug, is_seeded};
 
 use super::{Liveness, Policy};
 use crate::command::Command;
-use crate::state::{Instance, InstanceStatus, State};
+use crate::state::{Instance, InstanceStatus, State, StopCode, Task};
 use crate::time::Millis;
 use crate::version::StateVersion;
 
@@ -105,7 +105,32 @@ pub(super) fn due_commands(
         let is_due = instance.connected && now.since_ms(since) >= policy.lost_after_ms;
         (is_due && has_tasks_to_lose(state, instance)).then(|| loss(state, instance, Some(since)))
     };
-    registered(state).filter_map(command_for).collect()
+    let mut commands: Vec<Command> = registered(state).filter_map(command_for).collect();
+    if let Some(limit_ms) = policy
+        .give_up_after_ms
+        .filter(|_| liveness.knows_silence_of(policy.lost_after_ms))
+    {
+        let absent = registered(state).filter(|it| !it.is_reporting() && !*is_mass_silence);
+        let tasks = absent.flat_map(|it| state.live_tasks_on(&it.id));
+        commands.extend(tasks.filter_map(|it| give_up(state, it, now.minus_ms(limit_ms))));
+    }
+    commands
+}
+
+/// The command that ends a standalone task which has been lost since `lost_before`. A task with a sticky volume may still be
+/// writing to it, so only an operator ends that task.
+fn give_up(state: &State, task: &Task, lost_before: Millis) -> Option<Command> {
+    let is_due = task.lost_at? <= lost_before
+        && task.service.is_none()
+        && state.sticky_volumes_of(task).is_empty();
+    is_due.then(|| Command::StopTask {
+        task: task.id,
+        code: StopCode::InfrastructureHealth,
+        reason: format!(
+            "Container instance {} stopped reporting, and did not return within `give-up-after`.",
+            task.instance
+        ),
+    })
 }
 
 /// The command that marks an instance's tasks as lost. A cluster that still has an older node must give the tasks up instead.

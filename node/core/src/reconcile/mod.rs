@@ -36,9 +36,19 @@ pub struct Policy {
     pub moves_per_minute: u64,
     /// How long a service's task without a health check must run to count as healthy.
     pub healthy_after_ms: u64,
+    /// How long a standalone task may wait for capacity before it is stopped.
+    #[serde(default = "queue_timeout_ms")]
+    pub queue_timeout_ms: u64,
+    /// How long a standalone task may be lost before it is given up. Without a value, it waits for its machine or for an operator.
+    #[serde(default)]
+    pub give_up_after_ms: Option<u64>,
     /// How instances join the task network.
     #[serde(default)]
     pub network: crate::network::NetworkSettings,
+}
+
+const fn queue_timeout_ms() -> u64 {
+    6 * 3_600_000
 }
 
 impl Default for Policy {
@@ -50,6 +60,8 @@ impl Default for Policy {
             stopped_kept_ms: 3_600_000,
             moves_per_minute: 10,
             healthy_after_ms: crate::state::health::STEADY_MS,
+            queue_timeout_ms: queue_timeout_ms(),
+            give_up_after_ms: None,
             network: crate::network::NetworkSettings::default(),
         }
     }
@@ -102,8 +114,9 @@ pub fn reconcile(
     due_commands.extend(tasks::due_commands(state, policy, now));
     due_commands.extend(proxies::due_commands(state, liveness, policy, now));
     due_commands.extend(definitions::due_commands(state, now));
-    waiting::append_due(state, now, mint, &mut due_commands);
+    // Services come before queued tasks, which could otherwise take the room of a task that is being replaced.
     services::append_due(state, policy, now, mint, &mut due_commands);
+    waiting::append_due(state, policy, now, mint, &mut due_commands);
     due_commands
 }
 

@@ -69,7 +69,10 @@ impl State {
             && self.definition(&new.wish.definition).is_some()
             && self.task(&new.id).is_none();
         let waits = task.stopped.is_none();
-        let is_attached = self.has(&new.cluster, &new.wish.provider);
+        let is_attached = new
+            .wish
+            .named_provider()
+            .is_none_or(|it| self.has(&new.cluster, it));
         // Its queue or its service exists.
         let is_expected = match task.new.service_key() {
             Some(service) => self

@@ -303,7 +303,24 @@ pub struct Membership {
     pub deployment: DeploymentId,
 }
 
+/// The exit code of a process that SIGKILL has ended.
+const KILLED_EXIT_CODE: i32 = 137;
+
 impl Task {
+    /// The exit code that clients see. A container that was given up counts as killed, because some clients take a missing code for success.
+    #[must_use]
+    pub fn shown_exit_code(&self, container: &Container) -> Option<i32> {
+        let is_given_up = match self.stop_code {
+            None | Some(StopCode::TaskFailedToStart) => false,
+            Some(StopCode::InfrastructureHealth | StopCode::TerminationNotice) => true,
+            Some(_) => !container.runtime_id.is_empty(),
+        };
+        container.exit_code.or(
+            (is_given_up && container.status == ContainerStatus::Stopped)
+                .then_some(KILLED_EXIT_CODE),
+        )
+    }
+
     /// The task's own address. Another task may reuse it once this task is STOPPED.
     #[must_use]
     pub fn address(&self) -> Option<Ipv4Addr> {

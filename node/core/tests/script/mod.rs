@@ -11,7 +11,8 @@
 //!                                awsvpc=yes, definition, provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
 //! place on iN KEY=VALUE ...      places a task on the given instance
 //! place why KEY=VALUE ...        explains where the next task would go
-//! at MS lead office=MS iN=MS     reconciles and applies commands until none is due
+//! at MS lead office=MS iN=MS     reconciles and applies commands until none is due; `give_up=MS` sets `give-up-after`
+
 //! at MS propose office=MS iN=MS  one pass of the leader, whose commands are not applied yet
 //! at MS commit                   applies the proposed commands, after any steps in between
 //! at MS report VERB tN ...       agents see tasks `running`, `steady` (after `healthy-after`), `failed` (before they ran), `refused` (by
@@ -193,7 +194,10 @@ impl Runner {
         reconcile(
             &self.state,
             &liveness,
-            &Policy::default(),
+            &Policy {
+                give_up_after_ms: Some(words.number("give_up", 0)).filter(|it| *it > 0),
+                ..Policy::default()
+            },
             now,
             &mut self.mint,
         )

@@ -22,6 +22,11 @@ fn of_queue(step: &QueueStep) -> String {
     });
     let look = std::iter::once(format!("look at {}", step.look_at.0));
     let lines: Vec<String> = placed
+        .chain(
+            step.expired
+                .iter()
+                .map(|(id, why)| format!("stop {}: {why}", short(id))),
+        )
         .chain(look)
         .map(|line| format!("{} {line}", step.cluster))
         .collect();

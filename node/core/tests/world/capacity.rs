@@ -74,6 +74,7 @@ pub(crate) fn waits(id: TaskId, provider: ProviderName, memory_mib: u64) -> NewW
         cluster: ClusterName::default_cluster(),
         wish: TaskDemand {
             network: Default::default(),
+            is_by_launch_type: false,
             definition: "web:1".parse().unwrap(),
             provider,
             group: "family:web".into(),
@@ -105,6 +106,7 @@ fn step() -> impl Strategy<Value = QueueStep> {
         seen_steps,
         seen_changes,
         tasks,
+        expired: Vec::new(),
         look_at: Millis(5000),
     })
 }

@@ -167,12 +167,8 @@ impl Connection {
             }
             None => stream.reset(),
         }
-        if frontend
-            .ingress
-            .as_ref()
-            .is_some_and(|ingress| ingress.logs)
-        {
-            self.shared.access_log.write(json!({"balancer": frontend.name, "port": frontend.port, "client": self.peer, "target": target, "seconds": began.elapsed().as_secs_f64()}));
+        if let Some(ingress) = frontend.ingress.as_ref().filter(|it| it.logs) {
+            self.shared.access_log.write(json!({"balancer": frontend.name, "port": frontend.port, "client": self.peer, "target": target, "s3": ingress.log_destination, "seconds": began.elapsed().as_secs_f64()}));
         }
     }
 

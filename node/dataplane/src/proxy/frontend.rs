@@ -83,6 +83,8 @@ pub(super) struct Ingress {
     pub(super) forwarded_for: ForwardedFor,
     pub(super) drops_invalid_headers: bool,
     pub(super) logs: bool,
+    /// The bucket for the access log. Each line names the bucket, so that the agent can deliver the line.
+    pub(super) log_destination: Option<serde_json::Value>,
     pub(super) port: HeaderValue,
     /// Headers to set on every response.
     pub(super) response_headers: Vec<(HeaderName, HeaderValue)>,
@@ -227,6 +229,9 @@ impl Compiler<'_> {
             drops_invalid_headers: attributes
                 .is_on("routing.http.drop_invalid_header_fields.enabled"),
             logs: attributes.is_on("access_logs.s3.enabled"),
+log_destination: Some(attributes.text("access_logs.s3.bucket")).filter(|it| !it.is_empty()).map(|bucket| {
+serde_json::json!({"bucket": bucket, "prefix": attributes.text("access_logs.s3.prefix"), "arn": balancer.load_balancer_arn})
+}),
             port: listener.port.into(),
             response_headers: response_headers(listener),
             tls_headers: attributes

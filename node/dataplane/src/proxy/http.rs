@@ -424,6 +424,7 @@ fn log_entry(connection: &Connection, frontend: &Frontend, head: &Parts) -> serd
     json!({
         "balancer": frontend.name, "port": frontend.port, "client": connection.peer, "method": head.method.as_str(), "host": headers::host_name(&head.headers),
         "path": head.uri.path_and_query().map(|path| path.as_str()), "userAgent": text(USER_AGENT), "traceId": text(headers::TRACE_ID),
+        "protocol": format!("{:?}", head.version), "isTls": connection.tls.is_some(), "s3": frontend.ingress.as_ref().and_then(|it| it.log_destination.as_ref()),
     })
 }
 

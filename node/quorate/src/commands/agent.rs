@@ -125,7 +125,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "WHEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_pull_behavior: Option<String>,
-    /// How long an image must be unused before the agent removes it. Only images that the agent pulled are removed [default: 24h]
+    /// How long an image must be unused before the agent removes it. A stopped container counts as a use. Only images that the agent pulled are removed [default: 24h]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_cleanup_age: Option<String>,
@@ -146,7 +146,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "PAIR")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     efs: Vec<String>,
-    /// S3-compatible endpoint from which the environment files of tasks are read
+    /// S3-compatible endpoint from which tasks' environment files are read, and to which balancers' access logs are written
     #[arg(long, value_name = "URL")]
     #[serde(skip_serializing_if = "Option::is_none")]
     s3_endpoint: Option<String>,

@@ -87,6 +87,7 @@ fn verdict_label(verdict: Verdict) -> &'static str {
         Verdict::Works => "works",
         Verdict::NotChecked => "not checked",
         Verdict::NoEffect => "no effect",
+        Verdict::Blocked => "blocked",
         Verdict::Refused => "refused",
         Verdict::NotAvailable => "not available",
     }

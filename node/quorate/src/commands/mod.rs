@@ -47,6 +47,7 @@ pub(crate) mod service;
 pub(crate) mod setup;
 pub(crate) mod status;
 pub(crate) mod task;
+mod task_access;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod upgrade;

@@ -15,6 +15,8 @@ use crate::render::{row, show, table};
 pub(crate) enum OidcCommand {
     /// List the providers. `aws iam create-open-id-connect-provider` adds one
     Ls,
+    /// Show or configure this cluster as an issuer of identity tokens, with which tasks assume roles in AWS
+    Issuer(super::task_access::IssuerArgs),
     /// Upload a provider's signing keys, for nodes that cannot reach the provider
     Keys {
         /// URL of the provider
@@ -60,6 +62,7 @@ fn mapping(text: &str) -> Result<(String, String), String> {
 pub(crate) async fn run(command: OidcCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     const CONFIGURE: &str = "ConfigureIdentityProvider";
     let (operation, input) = match command {
+        OidcCommand::Issuer(args) => return super::task_access::issuer(&args, client_args).await,
         OidcCommand::Ls => ("DescribeIdentityProviders", json!({})),
         OidcCommand::Keys {
             provider,

@@ -25,8 +25,8 @@ use crate::render::{Format, show_text};
 const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it keep the tasks that the backup has. They stop newer tasks. A newer task with a sticky volume keeps running until the volume's newest copy is found.\n\
 The new cluster is on standby until an agent of the old cluster connects, or until you run `quorate backup take-over`. On standby it runs no schedules and sends no alerts.\n";
 const DRILL_EFFECTS: &str = "This creates a drill. It only reads destinations, runs no schedules, sends no alerts, and accepts no agent of the original cluster.\n";
-const NEW_AGENTS: &str = "To run the applications on new machines, join each with the line that `quorate token create` prints. Then run: quorate volume recover --all\n\
-Until then, `quorate status` still counts the instances and tasks that the backup recorded.\n";
+const NEW_AGENTS: &str = "If the applications must run on new machines, join each with the line that `quorate token create` prints. Then run: quorate volume recover --all\n";
+const STALE_COUNTS: &str = "Until agents connect, `quorate status` counts the instances and tasks that the backup recorded.\n";
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
@@ -82,6 +82,7 @@ pub(crate) async fn run(args: &RestoreArgs, output: Format) -> Result<(), Failur
     };
     if restored.state.instances().any(|it| it.knows_generations()) {
         next.push_str(NEW_AGENTS);
+        next.extend((!args.drill).then_some(STALE_COUNTS));
     }
     let effects = if args.drill { DRILL_EFFECTS } else { EFFECTS };
     let mut summary = metadata_json(&restored.about, &restored.digest.to_string());

@@ -154,6 +154,14 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     healthy_after: Option<String>,
+    /// How long a standalone task may wait in PROVISIONING for capacity before it is stopped [default: 6h]
+    #[arg(long, value_name = "SPAN")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue_timeout: Option<String>,
+    /// How long a standalone task on a lost instance stays RUNNING before it is stopped as failed. By default, it waits for the instance to return
+    #[arg(long, value_name = "SPAN")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    give_up_after: Option<String>,
     /// IP range from which tasks get their addresses. It must not overlap a route of any instance. A new value applies to an instance only when its agent reconnects while it has no tasks [default: 10.216.0.0/14]
     #[arg(long, value_name = "CIDR")]
     #[serde(skip_serializing_if = "Option::is_none")]

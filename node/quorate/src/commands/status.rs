@@ -44,7 +44,15 @@ pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Fai
         .iter()
         .filter(|_| !crate::dev::defaults::is_dev(&client))
         .flat_map(|it| &it.hints);
-    let hints = String::from_iter(hints.map(|line| format!("{}\n", crate::escape::value(line))));
+    let queues = attention
+        .iter()
+        .flat_map(|it| &it.queues)
+        .map(|it| &it.detail);
+    let hints = String::from_iter(
+        queues
+            .chain(hints)
+            .map(|line| format!("{}\n", crate::escape::value(line))),
+    );
     let text = format!(
         "{first}{hints}\n{}\n{}{warnings}",
         node::nodes_table(&nodes),

@@ -3,6 +3,16 @@
 use crate::WithJson;
 
 responses! {
+    /// The response of DescribeTaskAccess and ConfigureTaskAccess.
+    pub struct TaskAccess {
+        /// Whether tasks with a role get the endpoints of the cluster's services.
+        pub endpoints: bool,
+        /// This member and the next two are set while the cluster is an OpenID Connect issuer.
+        pub issuer_url: Option<String>,
+        pub discovery: Option<serde_json::Value>,
+        pub key_set: Option<serde_json::Value>,
+    }
+
     /// The response of DescribeAccess.
     pub struct AccessVerdict {
         pub allowed: bool,

@@ -9,6 +9,8 @@ responses! {
         pub total: usize,
         /// Notes about backups and restores that are not problems. `total` does not count them.
         pub hints: Vec<String>,
+        /// The clusters whose standalone tasks wait for capacity, unless `items` lists them.
+        pub queues: Vec<AttentionItem>,
     }
 
     pub struct AttentionItem {

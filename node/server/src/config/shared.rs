@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use super::Config;
 
 /// The settings that all nodes of a cluster share. Secrets, paths and programs to run are left out.
-const KEYS: [&str; 22] = [
+const KEYS: [&str; 24] = [
     "account",
     "audit-mib",
     "backup-encrypt",
@@ -14,6 +14,7 @@ const KEYS: [&str; 22] = [
     "blob-reserve-mib",
     "cluster-name",
     "election",
+    "give-up-after",
     "healthy-after",
     "heartbeat",
     "history",
@@ -21,6 +22,7 @@ const KEYS: [&str; 22] = [
     "logs-mib",
     "lost-after",
     "moves-per-minute",
+    "queue-timeout",
     "region",
     "snapshot-every",
     "stopped-kept",
@@ -61,7 +63,7 @@ mod tests {
     #[test]
     fn a_backup_has_the_shared_settings_that_were_changed_and_no_others() {
         let defaults = json!(Config::default());
-        assert!(KEYS.iter().all(|key| !defaults[key].is_null()));
+        assert!(KEYS.iter().all(|key| defaults.get(key).is_some()));
         let config = Config {
             region: "eu-west-1".into(),
             vxlan_port: 4789,

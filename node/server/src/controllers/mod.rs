@@ -111,8 +111,11 @@ impl Outside for Machine {
                     Finished::SigningKey(acme::generate_key(Some("RSA_2048".to_owned())).await.ok())
                 }
                 Call::Provider(call) => {
-                    let result = match self.groups.get(&call.group) {
-                        Some(group) => provider::call(&group.provider, &call).await,
+                    let result = match quorate_controllers::machines::setting_of(
+                        &self.groups,
+                        &call.group,
+                    ) {
+                        Some((_, group)) => provider::call(&group.provider, &call).await,
                         None => Err(format!(
                             "the leader's setting scaling-groups has no group {}",
                             call.group

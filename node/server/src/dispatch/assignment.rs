@@ -183,7 +183,7 @@ fn assignment(
         incarnation: task.incarnation,
         known_status: task.last.as_str().to_owned(),
         repeats_previous: false,
-        options_json: task_options(&features.task_json, TaskRoles::has_task_role(state, task)),
+        options_json: task_options(state, task, &features.task_json),
         existing_volumes: existing.map(|(name, _)| name.clone()).collect(),
         volume_epochs: volumes
             .clone()
@@ -279,12 +279,24 @@ fn with_hosts(options_json: &str, hosts: &AliasHosts, all: &[ContainerFeatures])
     Value::Object(options).to_string()
 }
 
-fn task_options(of_definition: &str, has_task_role: bool) -> String {
-    if !has_task_role {
+fn task_options(state: &State, task: &Task, of_definition: &str) -> String {
+    if !TaskRoles::has_task_role(state, task) {
         return of_definition.to_owned();
     }
     let mut options: Map<String, Value> = serde_json::from_str(of_definition).unwrap_or_default();
     options.insert("hasTaskRole".into(), true.into());
+    let access = quorate_api::task_access::TaskAccess::of(state);
+    if access.has_endpoints {
+        // The keys of KMS and the file systems of EFS are only records here, so an application needs those of AWS.
+        let names = quorate_api::ENDPOINT_NAMES.iter().map(|it| it.0);
+        options.insert(
+            "serviceEndpoints".into(),
+            names.filter(|it| !["KMS", "EFS"].contains(it)).collect(),
+        );
+    }
+    if access.issuer.is_some() {
+        options.insert("hasIdentityToken".into(), true.into());
+    }
     Value::Object(options).to_string()
 }
 

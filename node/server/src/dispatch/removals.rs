@@ -16,6 +16,7 @@ use quorate_core::{Command, State};
 use quorate_proto::agent::Removals;
 use subtle::ConstantTimeEq as _;
 use tokio::time::Instant;
+use tracing::warn;
 
 /// The list has only the newest removals, because every registration carries it.
 const LISTED_MAX: usize = 256;
@@ -76,7 +77,8 @@ pub(super) fn repeat(shown: &Removals, state: &State, keychain: &Keychain) -> Ve
         .iter()
         .filter_map(|id| state.instance(&id.parse().ok()?))
         .filter(|it| it.status != InstanceStatus::Inactive)
-        .map(|it| Command::DeregisterInstance {
+        .inspect(|it| warn!(instance = %it.id, "removing the instance again, because it was removed after the backup that this cluster was restored from"))
+.map(|it| Command::DeregisterInstance {
             instance: it.id,
             force: true,
         })

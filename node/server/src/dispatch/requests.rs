@@ -82,7 +82,9 @@ async fn values(
         Failure::Transient("the task does not run on this container instance".into())
     })?;
     let (name, value) = match request.kind {
-        Some(Kind::Secrets(_) | Kind::Credentials(_)) if !agent.is_certified => {
+        Some(Kind::Secrets(_) | Kind::Credentials(_) | Kind::IdentityToken(_))
+            if !agent.is_certified =>
+        {
             return Err(Failure::Permanent("an agent without a token gets no secrets and no credentials; run `quorate join` on its machine".into()));
         }
         Some(Kind::Image(_)) if !agent.is_certified => {
@@ -101,12 +103,13 @@ async fn values(
         Some(Kind::Credentials(_)) => {
             let credentials =
                 task_roles(dispatcher, &state).credentials(&dispatcher.keychain, task);
-            (
-                "json",
-                credentials
-                    .map_err(|error| Failure::Permanent(error.message().to_owned()))?
-                    .to_string(),
-            )
+            ("json", credentials.map_err(permanent)?.to_string())
+        }
+        Some(Kind::IdentityToken(_)) => {
+            let roles = task_roles(dispatcher, &state);
+            let token =
+                quorate_api::task_access::identity_token(&roles, &dispatcher.keychain, task);
+            ("token", token.map_err(permanent)?)
         }
         Some(Kind::PinImage(pin)) => ("digest", pin_image(dispatcher, task, pin).await?),
         Some(Kind::Tags(_)) => ("json", tags(&state, task).to_string()),
@@ -125,6 +128,10 @@ async fn values(
     Ok(BTreeMap::from([(name.to_owned(), value)]))
 }
 
+fn permanent(error: quorate_aws::exception::Exception) -> Failure {
+    Failure::Permanent(error.message().to_owned())
+}
+
 fn task_roles<'a>(dispatcher: &'a Dispatcher, state: &'a State) -> TaskRoles<'a> {
     TaskRoles {
         state,
@@ -133,7 +140,6 @@ fn task_roles<'a>(dispatcher: &'a Dispatcher, state: &'a State) -> TaskRoles<'a>
     }
 }
 
-/// The values of the secrets that the container's definition names, by reference.
 /// The reference in `repositoryCredentials` of the task's container at `place`, or null.
 fn registry_secret(state: &State, task: &Task, place: usize) -> Value {
     let definition = state
@@ -144,6 +150,7 @@ fn registry_secret(state: &State, task: &Task, place: usize) -> Value {
         .clone()
 }
 
+/// The values of the secrets that the container's definition names, by reference.
 fn secrets(
     dispatcher: &Dispatcher,
     state: &State,
@@ -191,8 +198,8 @@ fn image(
     task: &Task,
     container: &str,
 ) -> Result<BTreeMap<String, String>, Failure> {
-    let grant = PullGrant::of_task(&task_roles(dispatcher, state), task, container)
-        .map_err(|error| Failure::Permanent(error.message().to_owned()))?;
+    let grant =
+        PullGrant::of_task(&task_roles(dispatcher, state), task, container).map_err(permanent)?;
     let values = [
         ("token", grant.seal(&dispatcher.keychain)),
         ("repository", grant.repository),

@@ -162,8 +162,10 @@ impl MachineService {
                             is_revoked || !changes_site(&machine)
                         }) =>
                 {
-                    token_refusal =
-                        format!(". Its current token was refused: {}", status.message());
+                    if !status.message().contains(REMOVED_FROM_CLUSTER) {
+                        token_refusal =
+                            format!(". Its current token was refused: {}", status.message());
+                    }
                 }
                 other => drop(other?),
             }

@@ -19,6 +19,7 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use quorate_api::account_aliases::AccountAliases;
 use quorate_api::admin::key_times::is_expired;
 use quorate_api::keychain::Keychain;
 use quorate_api::sts::Session;
@@ -175,7 +176,8 @@ impl Gateway {
     }
 
     /// Answers a call, by its deadline at the latest.
-    pub async fn call(&self, call: Call) -> Answer {
+    pub async fn call(&self, mut call: Call) -> Answer {
+        self.resolve_aliases(&mut call);
         self.used_keys.note(&call.principal.access_key_id);
         let answer = match quorate_api::find(call.service.name(), &call.operation) {
             Ok(operation) => tokio::select! {
@@ -186,6 +188,16 @@ impl Gateway {
             Err(exception) => Err(exception),
         };
         answer.unwrap_or_else(Answer::from)
+    }
+
+    /// Replaces ARNs of aliased accounts, so that authorization and handlers see only this cluster's own ARNs.
+    fn resolve_aliases(&self, call: &mut Call) {
+        if str::from_utf8(&call.body).is_ok_and(|it| it.contains("\"arn:aws:")) {
+            let aliases = AccountAliases::of(&self.consensus.state(), self.executor.arn_scope());
+            if let Some(body) = aliases.resolve_request(call.service.name(), &call.body) {
+                call.body = body.into();
+            }
+        }
     }
 
     /// The error for callers that still wait when this node's consensus stops, as after a disk failure.

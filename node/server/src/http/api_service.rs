@@ -9,7 +9,7 @@ use futures::FutureExt;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{HeaderName, Method, Request, Response};
-use hyper::body::Incoming;
+use hyper::body::{Body, Bytes, Incoming};
 use jiff::Timestamp;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::sigv4::{Head, Verified, Verifier, canonical_path, single};
@@ -22,7 +22,6 @@ use tracing::{Instrument, debug, debug_span, error, info};
 use super::backup::{self, Backups};
 use super::body::{BODY, Bodies, LARGE_BODY, busy};
 use super::call_metrics::CallMetrics;
-use super::connection::Origin;
 use super::console::{self, Console};
 use super::data_channel::{self, DataChannels};
 use super::events::{self, Events};
@@ -30,6 +29,7 @@ use super::protocol::{
     HEADERS, Refusal, WireFormat, claimed_call, claimed_service, decode, foreign, put_request_id,
     wrong_port,
 };
+use super::request_head::origin;
 use super::response_body::ResponseBody;
 use super::{Handler, HttpConfig, KeyFinder, principal, registry, subscribers, targets};
 use crate::gateway::{Answer, Call, Gateway, Service};
@@ -156,33 +156,60 @@ impl ApiService {
         if subscribers::handles(&parts) {
             return Box::pin(self.serve_subscriber(&parts, &request_id)).await;
         }
-        let claimed = claimed_service(&parts.headers);
-        let mut parsed = RequestInfo {
-            wire_format: WireFormat::guess(&parts, claimed),
-            service: claimed.and_then(Service::named),
-            operation: None,
-        };
+        if let Some(document) = self
+            .gateway
+            .as_ref()
+            .and_then(|it| super::issuer::document(it, &parts))
+        {
+            return document;
+        }
         if events::handles(&parts) || backup::handles(&parts) {
             return self.stream(&parts, body, &request_id, started).await;
         }
         if targets::handles(&parts) {
             return self.targets(&parts, &request_id, started).await;
         }
+        self.respond(&parts, body, &request_id, started).await
+    }
+
+    /// Answers a request that can only be the call of an operation.
+    pub(super) async fn answer_call(
+        &self,
+        parts: &Parts,
+        body: impl Body<Data = Bytes> + Unpin,
+    ) -> Response<ResponseBody> {
+        self.respond(parts, body, &request_id(), Instant::now())
+            .await
+    }
+
+    async fn respond(
+        &self,
+        parts: &Parts,
+        body: impl Body<Data = Bytes> + Unpin,
+        request_id: &str,
+        started: Instant,
+    ) -> Response<ResponseBody> {
+        let claimed = claimed_service(&parts.headers);
+        let mut parsed = RequestInfo {
+            wire_format: WireFormat::guess(parts, claimed),
+            service: claimed.and_then(Service::named),
+            operation: None,
+        };
         let answer = match self
-            .call(&parts, body, &request_id, started, &mut parsed)
+            .call(parts, body, request_id, started, &mut parsed)
             .await
         {
             Ok(answer) => answer,
             Err(refusal) => refusal.into(),
         };
         let operation = parsed.operation.unwrap_or("none");
-        self.record(operation, &answer, &request_id, started);
+        self.record(operation, &answer, request_id, started);
         let wants_nodes = answer.status == 200 && parts.headers.contains_key(NODES);
         let model = parsed.service.and_then(Service::model);
         let mut response =
             parsed
                 .wire_format
-                .render(model, parsed.operation, answer, &request_id, now());
+                .render(model, parsed.operation, answer, request_id, now());
         if let Some(nodes) = wants_nodes.then(|| self.node_addresses()).flatten() {
             response.headers_mut().insert(NODES, nodes);
         }
@@ -311,7 +338,7 @@ impl ApiService {
     async fn call(
         &self,
         parts: &Parts,
-        body: Incoming,
+        body: impl Body<Data = Bytes> + Unpin,
         request_id: &str,
         started: Instant,
         parsed: &mut RequestInfo,
@@ -519,21 +546,6 @@ impl ApiService {
             }
         }
     }
-}
-
-pub(super) fn origin(parts: &Parts) -> Origin {
-    *parts.extensions.get().expect("the connection adds it")
-}
-
-/// The host and port that the client says it has called.
-pub(super) fn called_host(parts: &Parts) -> &str {
-    let header = || parts.headers.get(http::header::HOST)?.to_str().ok();
-    parts
-        .uri
-        .authority()
-        .map(http::uri::Authority::as_str)
-        .or_else(header)
-        .unwrap_or_default()
 }
 
 /// Parses the `X-Quorate-At` header of a point-in-time read.

@@ -18,12 +18,15 @@ mod console;
 mod data_channel;
 mod events;
 pub mod health;
+mod issuer;
 mod principal;
 mod protocol;
 mod registry;
+mod request_head;
 mod response_body;
 mod subscribers;
 mod targets;
+mod task_calls;
 #[cfg(test)]
 mod tests;
 
@@ -90,16 +93,30 @@ pub async fn serve(
     handlers: Handlers,
     stop: CancellationToken,
 ) {
+    let api_service = api_service(config, handlers, &stop);
+    connection::accept(listener, service(api_service, Timeouts::default()), stop).await;
+}
+
+/// Adds the gRPC service for the API calls of tasks to `routes`.
+pub(crate) fn with_task_calls(
+    routes: tonic::service::Routes,
+    config: HttpConfig,
+    handlers: Handlers,
+    stop: &CancellationToken,
+) -> tonic::service::Routes {
+    routes.add_service(task_calls::service(api_service(config, handlers, stop)))
+}
+
+fn api_service(config: HttpConfig, handlers: Handlers, stop: &CancellationToken) -> ApiService {
     let events = Events::new(handlers.watch, stop.clone());
     let backups = Backups::new(handlers.save, stop.clone());
-    let api_service = ApiService::new(
+    ApiService::new(
         config,
         handlers.key,
         handlers.call,
         (events, backups),
         CALL_TIME,
-    );
-    connection::accept(listener, service(api_service, Timeouts::default()), stop).await;
+    )
 }
 
 fn service(api_service: ApiService, timeouts: Timeouts) -> Service {

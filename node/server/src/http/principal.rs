@@ -5,7 +5,8 @@ use quorate_api::sts::Session;
 use quorate_aws::codec::query;
 use quorate_aws::sigv4::is_access_key;
 
-use super::api_service::{ApiService, origin};
+use super::api_service::ApiService;
+use super::request_head::origin;
 use crate::gateway::{CallContext, Principal};
 
 /// The only operation that needs no signature. The identity token in its input authenticates the caller.

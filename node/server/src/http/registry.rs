@@ -18,8 +18,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::api_service::{ApiService, called_host, check_size, origin};
+use super::api_service::{ApiService, check_size};
 use super::body::busy;
+use super::request_head::{called_host, origin};
 use super::response_body::{ResponseBody, Streaming};
 use super::targets::basic_credentials;
 use crate::gateway::{Principal, caller};

@@ -9,9 +9,10 @@ use quorate_aws::exception::Exception;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::api_service::{ApiService, CALL_TIME, check_size, now, origin};
+use super::api_service::{ApiService, CALL_TIME, check_size, now};
 use super::principal;
 use super::protocol::{Refusal, WireFormat};
+use super::request_head::origin;
 use super::response_body::ResponseBody;
 use crate::clock;
 use crate::gateway::{Answer, Call, Service};

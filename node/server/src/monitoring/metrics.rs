@@ -188,7 +188,7 @@ impl Monitor {
         let has_peers = !join_all(copies).await.is_empty();
         if self.is_restoring.swap(false, Ordering::Relaxed) && has_peers {
             tracing::warn!(
-                "could not copy the metrics of any other node; this node starts without metric history"
+                "could not copy the metrics of any other node; this node has only its own metric history"
             );
         }
     }

@@ -6,6 +6,7 @@
 mod agents;
 mod ingest;
 mod local;
+mod metric_file;
 mod metrics;
 mod peers;
 mod repair;
@@ -78,6 +79,10 @@ pub struct Monitor {
     restored_at: Mutex<Option<tokio::time::Instant>>,
     /// True from the start until another node's series are completely copied, or all attempts have failed.
     is_restoring: AtomicBool,
+    /// Until this is set, writing the file of metrics would lose its content.
+    is_metric_file_loaded: AtomicBool,
+    /// Held while that file is written.
+    metric_file_turn: Mutex<()>,
     /// The newest report of each agent that reports here.
     usage: Mutex<BTreeMap<InstanceId, InstanceUsage>>,
     /// The connections to other nodes, by peer address.
@@ -108,6 +113,8 @@ impl Monitor {
             unsent: Mutex::default(),
             restored_at: Mutex::default(),
             is_restoring: AtomicBool::new(true),
+            is_metric_file_loaded: AtomicBool::new(false),
+            metric_file_turn: Mutex::default(),
             usage: Mutex::default(),
             wires: Mutex::default(),
             suspects: Mutex::default(),
@@ -132,6 +139,7 @@ impl Monitor {
             self.maintain_store(),
             self.repair_copies(),
             self.share_points(),
+            self.keep_metric_file(),
             self.sample_state()
         );
     }

@@ -40,9 +40,9 @@ impl Rpc {
             | "/quorate.machine.v1.Machines/InviteNode"
             | "/quorate.peer.v1.Relay/Join" => Self::Join,
             "/quorate.peer.v1.Raft/Admit" => Self::Admit,
-            "/quorate.agent.v1.AgentGateway/Session" | "/quorate.blobs.v1.Images/Pull" => {
-                Self::Agent
-            }
+            "/quorate.agent.v1.AgentGateway/Session"
+            | "/quorate.agent.v1.TaskApi/Forward"
+            | "/quorate.blobs.v1.Images/Pull" => Self::Agent,
             _ if path.starts_with("/quorate.monitoring.v1.AgentMonitoring/") => Self::Agent,
             _ if path.starts_with("/quorate.agent.v1.VolumeRepositories/") => Self::Agent,
             _ => Self::Node,

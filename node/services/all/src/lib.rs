@@ -21,12 +21,13 @@ pub use quorate_services_automation::{automation, events, scheduler};
 pub use quorate_services_base::context::{Caller, Context, Failure, Intent, Outcome, json_body};
 pub use quorate_services_base::operation::{Handler, Kind, MonitoringFn, Operation, ReadFn};
 pub use quorate_services_base::{
-    access, blobs, identity, keychain, monitoring, outbound, quotas, records, request,
+    access, account_aliases, blobs, identity, keychain, monitoring, outbound, quotas, records,
+    request,
 };
-pub use quorate_services_ecs::{ecs, fleet};
+pub use quorate_services_ecs::{auto_scaling, ecs, fleet};
 pub use quorate_services_identity::iam::task_roles::TaskRoles;
 pub use quorate_services_identity::task_secrets::resolve as resolve_secret;
-pub use quorate_services_identity::{iam, security, sts};
+pub use quorate_services_identity::{iam, security, sts, task_access};
 pub use quorate_services_images::ecr;
 pub use quorate_services_monitoring::{autoscaling, cloudwatch, logs, notifications, sns};
 pub use quorate_services_network::{acm, elbv2};

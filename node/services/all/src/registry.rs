@@ -20,6 +20,7 @@ use crate::{admin, ecs_operations};
 static SERVICES: &[&ServiceDefinition] = &[
     &acm::SERVICE,
     &autoscaling::SERVICE,
+    &quorate_services_ecs::auto_scaling::SERVICE,
     &cloudwatch::SERVICE,
     &ec2::SERVICE,
     &ecr::SERVICE,
@@ -41,7 +42,7 @@ static SERVICES: &[&ServiceDefinition] = &[
 ];
 
 /// Each service's name in the SDKs' `AWS_ENDPOINT_URL_*` variables and in Terraform's provider.
-pub const ENDPOINT_NAMES: [(&str, &str); 19] = [
+pub const ENDPOINT_NAMES: [(&str, &str); 20] = [
     ("ECS", "ecs"),
     ("STS", "sts"),
     ("IAM", "iam"),
@@ -61,6 +62,7 @@ pub const ENDPOINT_NAMES: [(&str, &str); 19] = [
     ("SNS", "sns"),
     ("KMS", "kms"),
     ("EFS", "efs"),
+    ("AUTO_SCALING", "autoscaling"),
 ];
 
 /// A service that the control plane implements.

@@ -7,11 +7,13 @@ use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::state::InstanceStatus;
 use quorate_core::{Command, Millis, State, StateVersion};
 use quorate_resources::Empty;
+use quorate_resources::sites::NetworkConfiguration;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_ecs::fleet::hooks::HookRun;
 use quorate_services_ecs::fleet::roll::{self, Roll};
 use quorate_services_ecs::fleet::scaling::{self, Machine};
+use quorate_services_identity::security::tokens;
 use quorate_services_volumes::volumes::off_site::OffSite;
 use quorate_services_volumes::volumes::rows::{Job, Volume};
 use serde::Deserialize;
@@ -35,6 +37,10 @@ pub fn first_commands(state: &State, mode: Mode, now: Millis) -> Vec<Command> {
     end_volume_jobs(state, now, &mut changes);
     end_rolls(state, &mut changes, &mut commands);
     end_scaling(state, &mut changes, &mut commands);
+    tokens::revoke_single_use(state, &mut changes);
+    if mode == Mode::Drill {
+        forget_public_addresses(state, &mut changes);
+    }
     commands.push(changes.into_command());
 
     // Otherwise the drill's DNS and balancers would lead to the original's tasks.
@@ -46,6 +52,15 @@ pub fn first_commands(state: &State, mode: Mode, now: Millis) -> Vec<Command> {
         force: true,
     }));
     commands
+}
+
+/// The public addresses lead to the original cluster, so a drill must not send agents there.
+fn forget_public_addresses(state: &State, changes: &mut Changes) {
+    if let Some(mut network) = Record::<NetworkConfiguration>::get(state, NetworkConfiguration::ID)
+    {
+        network.data.public_addresses.clear();
+        changes.put(&network);
+    }
 }
 
 fn next_restoration(state: &State, mode: Mode, now: Millis) -> Restoration {
@@ -134,7 +149,7 @@ fn end_scaling(state: &State, changes: &mut Changes, commands: &mut Vec<Command>
             scaling::Status::Creating | scaling::Status::Joining | scaling::Status::Destroying => {
                 commands.push(Command::EmitFleetEvent(Box::new(FleetEvent {
                     cluster: machine.cluster.clone(),
-                    provider: Some(machine.provider.clone()),
+                    provider: machine.provider.clone(),
                     name: "MACHINE_FAILED".to_owned(),
                     reason: format!("machine {} is no longer managed, because {REASON}. If the machine exists, join it again or destroy it", machine.name()),
                 })));

@@ -32,3 +32,10 @@ pub fn named<'a>(
 pub fn instance_not_found() -> Exception {
     Exception::invalid_parameter("The referenced container instance was not found.")
 }
+
+/// The instance's availability zone. AWS always names one, so an instance without a zone is in the region's first zone.
+pub fn zone(arn_scope: &quorate_aws::arn::ArnScope, instance: &Instance) -> String {
+    instance
+        .attribute(quorate_core::placement::ZONE)
+        .map_or_else(|| format!("{}a", arn_scope.region), str::to_owned)
+}

@@ -12,6 +12,7 @@
 )]
 
 pub mod access;
+pub mod account_aliases;
 pub mod backup_destination;
 pub mod blobs;
 pub mod clusters;

@@ -9,5 +9,6 @@
     reason = "items are public for the other crates of the services"
 )]
 
+pub mod auto_scaling;
 pub mod ecs;
 pub mod fleet;

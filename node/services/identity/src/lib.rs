@@ -14,4 +14,5 @@ pub mod secrets;
 pub mod security;
 pub mod ssm;
 pub mod sts;
+pub mod task_access;
 pub mod task_secrets;

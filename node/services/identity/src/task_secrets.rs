@@ -3,6 +3,7 @@
 use quorate_aws::exception::Exception;
 use quorate_core::{ArnScope, State};
 use quorate_services_base::access::Need;
+use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::keychain::Keychain;
 
 use crate::{secrets, ssm};
@@ -20,6 +21,7 @@ pub fn resolve(
     keychain: &Keychain,
     reference: &str,
 ) -> Result<(String, quorate_core::Millis), Exception> {
+    let reference = &AccountAliases::of(state, arn_scope).resolve(reference);
     match in_secrets_manager(state, arn_scope, reference) {
         Some(reference) => secrets::resolve(state, arn_scope, keychain, reference),
         None => ssm::resolve(state, arn_scope, keychain, reference),
@@ -28,6 +30,7 @@ pub fn resolve(
 
 /// The permission for what [`resolve`] reads.
 pub(crate) fn need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
+    let reference = &AccountAliases::of(state, arn_scope).resolve(reference);
     match in_secrets_manager(state, arn_scope, reference) {
         Some(reference) => secret_need(state, arn_scope, reference),
         None => ssm::need(state, arn_scope, GET_PARAMETER.to_owned(), reference),

@@ -27,6 +27,11 @@ resource "aws_codedeploy_app" "main" {
 
 resource "aws_launch_template" "main" {}
 
+resource "aws_placement_group" "main" {
+  name     = "main"
+  strategy = "spread"
+}
+
 resource "aws_cloudwatch_event_bus" "main" {
   name = "other"
 }
@@ -93,7 +98,7 @@ resource "aws_iam_user" "main" {
 }
 
 resource "aws_iam_user_policy_attachment" "main" {
-  for_each   = toset(["AmazonECS_FullAccess", "AmazonSSMManagedInstanceCore", "AmazonRedshiftFullAccess"])
+  for_each   = toset(["AmazonECS_FullAccess", "AmazonSSMManagedInstanceCore", "AmazonRedshiftFullAccess", "AWSDenyAll"])
   user       = aws_iam_user.main.name
   policy_arn = "arn:aws:iam::aws:policy/${each.key}"
 }
@@ -172,12 +177,12 @@ resource "aws_cloudwatch_log_group" "main" {
 }
 
 resource "aws_cloudwatch_metric_alarm" "main" {
-  for_each            = { plain = 1, percentile = 1, week = 168 }
+  for_each            = { plain = 1, percentile = 1, trimmed = 1, week = 168 }
   alarm_name          = each.key
   namespace           = "AWS/RDS"
   metric_name         = "CPUUtilization"
-  statistic           = each.key == "percentile" ? null : "Average"
-  extended_statistic  = each.key == "percentile" ? "p99" : null
+  statistic           = contains(["percentile", "trimmed"], each.key) ? null : "Average"
+  extended_statistic  = lookup({ percentile = "p99", trimmed = "tm90" }, each.key, null)
   period              = 3600
   evaluation_periods  = each.value
   comparison_operator = "GreaterThanThreshold"

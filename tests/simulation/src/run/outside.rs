@@ -177,6 +177,7 @@ impl Outside for Simulated {
             sum: load(time_s),
             min: load(time_s),
             max: load(time_s),
+            bins: Vec::new(),
         };
         let series = ranges.into_iter().map(|range| Series {
             buckets: (range.start_s..range.end_s)

@@ -11,6 +11,8 @@ use quorate_tests::hosts::{Hosts, SERVER};
 use quorate_tests::tools::Operator;
 use serde_json::{Value, json};
 
+/// How long the load must be low before target tracking removes tasks.
+const SCALE_IN_WINDOW: Duration = Duration::from_secs(15 * 60);
 const REQUESTS_PER_S: u32 = 10;
 /// Each request costs a task some milliseconds of CPU time.
 const WORK: &str = r"mkdir /tmp/cgi-bin; printf '#!/bin/sh\nhead -c 1000000 /dev/zero | sha256sum >/dev/null; echo; echo done\n' >/tmp/cgi-bin/work; chmod +x /tmp/cgi-bin/work";
@@ -75,7 +77,7 @@ async fn counts(policy: [&str; 2]) -> (Vec<u64>, String) {
         policy[1],
     ]);
     let until = async |what, is_wanted: fn(u64) -> bool| {
-        eventually(what, 3 * TASK_LIMIT, || async {
+        eventually(what, 3 * TASK_LIMIT + SCALE_IN_WINDOW, || async {
             ecs.service("web").await["runningCount"]
                 .as_u64()
                 .filter(|count| is_wanted(*count))
@@ -84,10 +86,12 @@ async fn counts(policy: [&str; 2]) -> (Vec<u64>, String) {
     };
     let load = load(address.clone());
     until("web scales out", |count| count > 1).await;
-    // Wait longer than the scale-in evaluation window.
+    // Lets the count settle under the load.
     tokio::time::sleep(Duration::from_secs(90)).await;
     drop(load);
+    let quiet_since = Instant::now();
     until("web scales in", |count| count == 1).await;
+    assert!(quiet_since.elapsed() > SCALE_IN_WINDOW.saturating_sub(Duration::from_secs(60)));
     let shown: Value =
         serde_json::from_str(&operator.ok(&["service", "autoscale", "web", "-o", "json"])).unwrap();
     let activities: Vec<&Value> = shown["ScalingActivities"]

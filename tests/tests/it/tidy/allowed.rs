@@ -282,9 +282,19 @@ pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
     ("hickory_proto", &["node/dataplane/src/dns/"]),
     (
         "object_store",
-        &["node/blobstore/src/bucket.rs", "node/agent/src/s3.rs"],
+        &[
+            "node/blobstore/src/bucket.rs",
+            "node/agent/src/s3.rs",
+            "node/agent/src/metadata/api_proxy.rs",
+        ],
     ),
-    ("jsonwebtoken", &["node/services/identity/src/sts/token.rs"]),
+    (
+        "jsonwebtoken",
+        &[
+            "node/services/identity/src/sts/token.rs",
+            "node/services/identity/src/task_access.rs",
+        ],
+    ),
     ("lettre", &["node/server/src/controllers/mail.rs"]),
     (
         "zstd",
@@ -339,11 +349,14 @@ pub(super) const SIMULATED: &[(&str, &[&str])] = &[
             "services/base/src/keychain/file.rs",
             "server/src/telemetry.rs",
             "server/src/security/audit.rs",
+            // The simulation does not run the store of logs and metrics.
+            "server/src/monitoring/metric_file.rs",
         ],
     ),
     (
         "quorate_files",
         &[
+            "server/src/monitoring/metric_file.rs",
             "server/src/destination/directory.rs",
             "services/base/src/keychain/file.rs",
         ],
@@ -357,6 +370,7 @@ pub(super) const SIMULATED: &[(&str, &[&str])] = &[
             "raft/src/threads.rs",
             "server/src/controllers/acme.rs",
             "server/src/destination/mod.rs",
+            "server/src/monitoring/metric_file.rs",
             // The process looks up its machine's address, outside the node that the simulation runs.
             "server/src/own_address.rs",
         ],

@@ -80,26 +80,7 @@ impl Docker {
         let (image, behavior) = (spec.image.as_str(), self.config.image_pull_behavior);
         let (before, store) = (self.inspect(image).await?, ImageStore::of(&self.info));
         check_authorized(spec, before.as_ref())?;
-        let is_from_registry = |found: &ImageInspect| {
-            let same =
-                |pulled: &str| reference::familiar_name(pulled) == reference::familiar_name(image);
-            store.is_from_registry(found, image, self.pulled_images.has_as(id(found), same))
-        };
-        let cached = match &before {
-            // Never pull the sample, because the project does not own its name on Docker Hub.
-            None if is_sample_app(image) => {
-                return Err(StartError::CannotPull(format!(
-                    "{image} is in no registry; only `quorate dev` provides it"
-                )));
-            }
-            Some(_) if is_sample_app(image) => Cached::Local,
-            None => Cached::Absent,
-            Some(found) if !is_from_registry(found) && reference::registry(image).is_none() => {
-                Cached::Local
-            }
-            Some(found) if self.pulled_images.has(id(found)) => Cached::Pulled,
-            Some(_) => Cached::Present,
-        };
+        let cached = self.cached_as(image, before.as_ref())?;
         let mut pull_ms = None;
         if must_pull(behavior, cached, image.contains('@')) {
             let has_fallback = before.is_some() && behavior != PullBehavior::Always;
@@ -133,7 +114,7 @@ impl Docker {
             self.pulled_images
                 .reserve(id(&found), &spec.tag.key, clock::wall_ms());
         }
-        let known = || digests(&found).filter(|_| is_from_registry(&found));
+        let known = || digests(&found).filter(|_| self.is_from_registry(image, &found));
         let own = known()
             .find(|(name, _)| reference::familiar_name(name) == reference::familiar_name(image));
         let named = image.split_once('@').map(|(_, digest)| digest);
@@ -149,6 +130,53 @@ impl Docker {
                 .to_owned(),
             is_of_repository: own.is_some(),
             pull_ms,
+        })
+    }
+
+    /// Removes the endpoint variables that the image's own variables override.
+    pub(super) async fn yield_to_image(
+        &self,
+        spec: &ContainerSpec,
+        environment: &mut Vec<String>,
+    ) -> Result<(), StartError> {
+        let added = &spec.resolved.endpoint_variables;
+        if !added.is_empty()
+            && let Some(of_image) = self
+                .inspect(&spec.image)
+                .await?
+                .and_then(|it| it.config?.env)
+        {
+            crate::metadata::sdk_variables::yield_to_image(environment, added, &of_image);
+        }
+        Ok(())
+    }
+
+    /// Whether `found`, which the engine holds under the name `image`, came from a registry.
+    fn is_from_registry(&self, image: &str, found: &ImageInspect) -> bool {
+        let same =
+            |pulled: &str| reference::familiar_name(pulled) == reference::familiar_name(image);
+        let was_pulled = self.pulled_images.has_as(id(found), same);
+        ImageStore::of(&self.info).is_from_registry(found, image, was_pulled)
+    }
+
+    /// Classifies the engine's copy of `image` for the decision whether to pull.
+    fn cached_as(&self, image: &str, found: Option<&ImageInspect>) -> Result<Cached, StartError> {
+        Ok(match found {
+            // Never pull the sample, because the project does not own its name on Docker Hub.
+            None if is_sample_app(image) => {
+                return Err(StartError::CannotPull(format!(
+                    "{image} is in no registry; only `quorate dev` provides it"
+                )));
+            }
+            Some(_) if is_sample_app(image) => Cached::Local,
+            None => Cached::Absent,
+            Some(found)
+                if !self.is_from_registry(image, found) && reference::registry(image).is_none() =>
+            {
+                Cached::Local
+            }
+            Some(found) if self.pulled_images.has(id(found)) => Cached::Pulled,
+            Some(_) => Cached::Present,
         })
     }
 

@@ -204,6 +204,9 @@ impl Docker {
         prepared
             .mounts
             .extend(self.task_files.write_secrets(spec).map_err(cannot)?);
+        prepared
+            .mounts
+            .extend(self.task_files.token_mount(spec).map_err(cannot)?);
         if let Some(router) = &setup.firelens {
             let directory = self.task_files.socket_directory(key.task).map_err(cannot)?;
             prepared.firelens_socket = Some(directory.join(firelens::SOCKET_NAME));
@@ -237,7 +240,9 @@ impl Docker {
         spec: &ContainerSpec,
         prepared: Prepared,
     ) -> Result<(String, bool), StartError> {
-        let body = create::body(spec, prepared);
+        let mut body = create::body(spec, prepared);
+        self.yield_to_image(spec, body.env.get_or_insert_default())
+            .await?;
         let name = container_name(&spec.tag.key);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
         let made = Box::pin(self.engine.create_container(Some(options), body)).await;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use super::api::Mount;
 use super::volumes::bind;
 use crate::config::Config;
+use crate::metadata::identity_tokens;
 use crate::runtime::{ContainerSpec, Key, TaskId};
 
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -139,6 +140,17 @@ impl TaskFiles {
                 Ok(bind(&path, target, true))
             });
         files.collect()
+    }
+
+    /// The mount of the task's identity token, if the container gets one.
+    pub(super) fn token_mount(&self, spec: &ContainerSpec) -> io::Result<Option<Mount>> {
+        let Some(directory) = &spec.resolved.token_directory else {
+            return Ok(None);
+        };
+        // Later tokens inherit the label of the directory.
+        self.label(directory)?;
+        self.label(&directory.join(identity_tokens::FILE))?;
+        Ok(Some(bind(directory, identity_tokens::MOUNT_POINT, true)))
     }
 
     fn label(&self, path: &Path) -> io::Result<()> {

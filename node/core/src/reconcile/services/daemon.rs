@@ -38,17 +38,12 @@ pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: 
     let missing = eligible.difference(&served).count() as u64;
     let started = start(service_view, plan, &eligible, &served, mint);
     let short = if plan.has_more { 0 } else { missing - started };
-    // A disconnected instance counts as healthy, so that it does not use up the tasks that may be down at once.
     let absent = BTreeSet::from_iter(
         eligible
             .iter()
             .filter(|id| !service_view.is_connected(**id)),
     );
-    let present = service_view
-        .members
-        .iter()
-        .filter(|one| one.is_healthy && !absent.contains(&one.task.instance));
-    let mut healthy = (present.count() + absent.len()) as u64;
+    let mut healthy = healthy_count(service_view, plan, &eligible);
     leave(service_view, plan, &eligible, &mut healthy);
     replica::replace(
         service_view,
@@ -76,6 +71,39 @@ pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: 
     } else {
         replica::report_if_blocked(service_view, plan, short, 0);
     }
+}
+
+/// The number of tasks that count as healthy. A disconnected instance counts as one, so that it does not use up the tasks that
+/// may be down at once. The exception is an instance that was last seen without a healthy task, while agents are reconnecting.
+fn healthy_count(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    eligible: &BTreeSet<InstanceId>,
+) -> u64 {
+    let now = service_view.now;
+    let instances = || {
+        eligible
+            .iter()
+            .filter_map(|id| service_view.state.instance(id))
+    };
+    let healthy = service_view.members.iter().filter(|one| one.is_healthy);
+    let on = Vec::from_iter(healthy.map(|one| one.task.instance));
+    let served = BTreeSet::from_iter(&on);
+    let last_change = instances().map(|one| one.connection_changed_at).max();
+    let settled_at = last_change
+        .map(|at| at.plus_ms(ABSENT_AFTER_MS))
+        .filter(|at| *at > now);
+    let (reconnecting, absent): (Vec<_>, Vec<_>) =
+        instances().filter(|one| !one.connected).partition(|one| {
+            settled_at.is_some()
+                && !served.contains(&one.id)
+                && now.since_ms(one.connection_changed_at) < MOST_ABSENT_AFTER_MS
+        });
+    if !reconnecting.is_empty() && service_view.leaving().next().is_some() {
+        plan.look_at(settled_at);
+    }
+    let is_present = |id: &&InstanceId| service_view.is_connected(**id) || !eligible.contains(id);
+    (on.iter().filter(is_present).count() + absent.len()) as u64
 }
 
 /// Sets the desired count to the number of eligible instances. The minimum and maximum depend on that count, so a step that

@@ -126,6 +126,7 @@ impl<'a> TaskTemplate<'a> {
             strategies: service_view.service.spec.strategies.clone(),
             // The service places its waiting tasks itself, by their revision.
             network: NetworkRequest::default(),
+            is_by_launch_type: false,
         }
     }
 

@@ -22,6 +22,7 @@ mod progress;
 mod provisioning;
 pub(crate) mod pulls;
 mod replica;
+pub(crate) mod room;
 mod sets;
 mod spread;
 mod throttle;

@@ -78,7 +78,7 @@ pub(super) async fn run(client: &Client, args: RemoveArgs, output: Format) -> Re
     }
     let answer = describe(client, which).await?;
     let next = "A removed machine stops its services and load balancers as soon as it reaches a node. Its volumes stay on its disk.\n\
-                An agent that has joined without a token registers again, as a new instance.\n\
+                A machine that joined with a token needs a new token to return. An agent without a token registers again, as a new instance.\n\
                 If the machine still runs, turn its agent off there: systemctl disable --now quorate-agent\n";
     show_text(output, &answer, &(instances_table(&answer) + next))
 }

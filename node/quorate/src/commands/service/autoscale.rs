@@ -37,7 +37,7 @@ pub(crate) struct AutoscaleArgs {
     /// Keep each task near this many requests a minute from the service's load balancer
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     requests: Option<u32>,
-    /// How long the load must stay low before tasks are removed. Requires --cpu, --memory or --requests [default: 300]
+    /// How long the count must be unchanged before tasks are removed. The load must also have been low for 15 minutes. Requires --cpu, --memory or --requests [default: 300]
     #[arg(long, value_name = "SECONDS")]
     scale_in_cooldown: Option<u32>,
     /// Turn autoscaling off, and remove its policies and scheduled actions. The desired count is kept

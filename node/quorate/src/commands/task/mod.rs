@@ -34,6 +34,8 @@ pub(crate) enum TaskCommand {
     Describe(TasksArgs),
     /// Stop tasks: SIGTERM, then SIGKILL after their stop timeout
     Stop(StopArgs),
+    /// Show or set whether the AWS SDK in a task with a role calls this cluster instead of AWS
+    Endpoints(super::task_access::EndpointsArgs),
 }
 
 #[derive(Args, Debug)]
@@ -143,9 +145,10 @@ pub(crate) async fn run(mut command: TaskCommand, client_args: &ClientArgs) -> R
                 .complete_one(&client, cluster, instance)
                 .await?;
         }
-        TaskCommand::Ls(_) | TaskCommand::Run(_) => {}
+        TaskCommand::Ls(_) | TaskCommand::Run(_) | TaskCommand::Endpoints(_) => {}
     }
     match command {
+        TaskCommand::Endpoints(args) => super::task_access::endpoints(&args, client_args).await,
         TaskCommand::Run(args) => start(&args, &client, client_args.output).await,
         TaskCommand::Ls(args) => show(
             client_args.output,

@@ -23,8 +23,9 @@ use tokio::time::Instant;
 use self::response::{Response, redirect, refusal};
 use self::session::Session;
 use self::updates::Updates;
-use super::api_service::{ApiService, CALL_TIME, called_host, check_size, origin, request_id};
+use super::api_service::{ApiService, CALL_TIME, check_size, request_id};
 use super::protocol::checked;
+use super::request_head::{called_host, origin};
 use crate::clock;
 use crate::gateway::{Call, Gateway, Principal, Service};
 

@@ -24,8 +24,9 @@ use super::Console;
 use super::response::{self, Response, redirect};
 use super::session::{audit, cookies, with_cookie};
 use crate::gateway::caller;
-use crate::http::api_service::{ApiService, CALL_TIME, called_host, origin};
+use crate::http::api_service::{ApiService, CALL_TIME};
 use crate::http::principal::anonymous;
+use crate::http::request_head::{called_host, origin};
 use crate::{clock, entropy, oidc};
 
 /// The prefix of the callback path. The provider's id follows it, so that one provider's code cannot be mistaken for another's

@@ -11,7 +11,8 @@ use super::response::{self, Response, redirect};
 use super::{Console, execute};
 use crate::clock;
 use crate::gateway::Principal;
-use crate::http::api_service::{ApiService, origin, request_id};
+use crate::http::api_service::{ApiService, request_id};
+use crate::http::request_head::origin;
 use crate::security::AuditRecord;
 
 pub(super) struct Session {

@@ -83,7 +83,10 @@ fn of_waiting(
 ) -> Result<admin::Placement, Exception> {
     let why = explain::waiting(cx.state, task).ok_or_else(not_explained)?;
     let note = match task.stopped {
-        None => "The task is waiting for capacity from its provider. The rows show why.",
+        None if why.why.winner.is_some() && task.new.service.is_none() => {
+            "The task fits an instance. It is about to be placed, or that room is kept for a service that lacks tasks or for an older task."
+        }
+        None => "The task is waiting for capacity. The rows show why.",
         Some(_) => {
             "The task was stopped before there was capacity. The rows show how it would be placed now."
         }

@@ -41,6 +41,7 @@ pub use quorate_services_identity::access_keys;
 use quorate_services_identity::iam::presets;
 pub use quorate_services_identity::key_times;
 use quorate_services_identity::security::{key_file, machines, operations, tokens};
+use quorate_services_identity::task_access;
 use quorate_services_images::ecr;
 use quorate_services_volumes::volumes as backups;
 
@@ -166,6 +167,8 @@ const OPERATIONS: &[Operation] = &[
     row("ListImageSummaries", "*", ExpensiveRead(|cx, input| typed::list(cx, input, ecr::summaries::images))).point_in_time(),
     row("ConfigureIdentityProvider", "*", handler!(write, identity_providers::configure)).since(StateVersion::DELIVERY),
     row("DescribeIdentityProviders", "*", handler!(read, identity_providers::describe)),
+        row("ConfigureTaskAccess", "*", handler!(write, task_access::configure)).since(StateVersion::CLIENTS),
+    row("DescribeTaskAccess", "*", handler!(read, task_access::describe)),
     row("ValidateTaskDefinition", "*", Read(unsupported::validate)).point_in_time(),
     row("DescribeSettings", "*", Local(settings::describe)),
     row("CreateConsoleLink", "*", handler!(local, console::create_link)).audited(true),

@@ -41,6 +41,57 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         .chain(newer)
         .chain(cx.state.instances().filter_map(|one| duplicates(cx, one)))
         .chain(failed_rolls(cx))
+        .chain(groups(cx))
+        .collect()
+}
+
+/// The Auto Scaling groups that lack machines, and that Quorate cannot fill.
+fn groups(cx: &Context<'_>) -> Vec<Item> {
+    let item = |scaled: quorate_services_ecs::fleet::scaling::Scaled<'_>| {
+        let (group, scaling) = (&scaled.group.as_ref()?.data, scaled.scaling(cx.state).data);
+        let count = group.instances(cx.state).count();
+        let detail = if scaling.is_configured {
+            Some(scaling.problem).filter(|it| !it.is_empty())?
+        } else if count < group.desired().max(1).min(group.max()) {
+            let attribute = shlex::try_quote(&format!(
+                "{}={}",
+                quorate_core::placement::GROUP,
+                scaled.name
+            ))
+            .ok()?
+            .into_owned();
+            format!(
+                "The Auto Scaling group has {count} machines, and its desired capacity is {}. Quorate creates no machines for the group, because the setting scaling-groups has no entry for it. \
+To add a machine, run `quorate token create --cluster {}`, and then on the machine: quorate join TOKEN --attribute {attribute}",
+                group.desired(),
+                scaled.cluster_of_group(cx.state)?
+            )
+        } else {
+            return None;
+        };
+        Some(Item::new(
+            Kind::Fleet,
+            scaled.name,
+            Condition::warning("Too few machines", detail),
+        ))
+    };
+    quorate_services_ecs::fleet::scaling::Scaled::all(cx.state)
+        .into_iter()
+        .filter_map(item)
+        .collect()
+}
+
+/// Says which Auto Scaling groups have security groups, because those have no effect on machines.
+pub(super) fn hints(cx: &Context<'_>) -> Vec<String> {
+    let groups = Record::<quorate_services_ecs::auto_scaling::Group>::list(cx.state, "");
+    let hint = |name: &str| {
+        format!(
+            "The security groups of the Auto Scaling group {name} do not protect its machines, or their bridge and host tasks. Use the machines' firewall."
+        )
+    };
+    groups
+        .filter(|it| it.data.has_security_groups(cx.state))
+        .map(|it| hint(it.id()))
         .collect()
 }
 

@@ -4,6 +4,7 @@
 mod backups;
 mod images;
 pub(crate) mod instances;
+mod jobs;
 mod nodes;
 pub(crate) mod notifications;
 mod resources;
@@ -63,11 +64,13 @@ pub enum Kind {
     Notification,
     /// The newest version of a project.
     Project,
+    /// The standalone tasks of a cluster that wait for capacity.
+    Job,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Node,
         Self::Fleet,
         Self::Service,
@@ -83,6 +86,7 @@ impl Kind {
         Self::Volume,
         Self::Notification,
         Self::Project,
+        Self::Job,
     ];
 
     /// Its name in responses and in the metric's label.
@@ -104,6 +108,7 @@ impl Kind {
             Self::Volume => "volume",
             Self::Notification => "notification",
             Self::Project => "project",
+            Self::Job => "job",
         }
     }
 
@@ -121,6 +126,7 @@ impl Kind {
             Self::Volume => ("quorate", "ListVolumes"),
             Self::Notification => ("quorate", "DescribeAlerts"),
             Self::Project => ("quorate", "DescribeProjects"),
+            Self::Job => ("ecs", "DescribeTasks"),
             Self::Policy => ("iam", "ListPolicies"),
         }
     }
@@ -163,6 +169,7 @@ impl Item {
             Kind::Service => json!({"cluster": cluster, "services": [self.name]}),
             Kind::Instance => json!({"cluster": cluster, "containerInstances": [self.name]}),
             Kind::Volume | Kind::Project => json!({"cluster": cluster}),
+            Kind::Job => json!({"cluster": cluster, "tasks": [self.name]}),
             Kind::Schedule => json!({"source": self.name}),
             Kind::Image => {
                 let parsed = quorate_services_images::ecr::names::ImageName::parse(&self.name);
@@ -198,6 +205,11 @@ pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> 
     items.extend(volumes::items(cx));
     items.extend(backups::items(cx));
     items.extend(notifications::items(cx));
+    items.extend(
+        jobs::items(cx)
+            .into_iter()
+            .filter(|it| it.condition.needs_attention),
+    );
     items.extend(
         Record::<projects::Project>::list(cx.state, "").filter_map(|it| {
             let item = Item::new(Kind::Project, it.id(), projects::problem(cx, &it.data)?);
@@ -239,9 +251,14 @@ pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<
         .collect();
     let (service, operation) = Kind::Backup.operation();
     let sees_backups = access::checker(cx, crate::find(service, operation)?)(&|| json!({}));
+    let (service, operation) = Kind::Job.operation();
+    let sees_job = access::checker(cx, crate::find(service, operation)?);
+    let mut queues = jobs::items(cx);
+    queues.retain(|it| !it.condition.needs_attention && sees_job(&|| it.request()));
     Ok(json_body(&admin::Attention {
+        queues: queues.iter().take(ITEMS_MAX).map(Item::render).collect(),
         hints: if sees_backups {
-            backups::hints(cx)
+            [backups::hints(cx), instances::hints(cx)].concat()
         } else {
             Vec::new()
         },

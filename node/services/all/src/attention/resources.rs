@@ -37,6 +37,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         )
     });
     balancers
+        .chain(undelivered_logs(cx))
         .chain(policies)
         .chain(certificates)
         .chain(alarms)
@@ -104,5 +105,35 @@ fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
     });
     of_schedules
         .chain(of_rules.filter_map(|one| item(rules::source(one.id()))))
+        .collect()
+}
+
+/// The balancers whose access logs stay on an ingress machine, because its agent has no S3 endpoint.
+fn undelivered_logs(cx: &Context<'_>) -> Vec<Item> {
+    let mut ingress = cx.state.ingress_instances();
+    let Some(instance) = ingress.find(|it| {
+        !it.attributes
+            .contains_key(quorate_core::documents::definition::features::S3_CAPABILITY)
+    }) else {
+        return Vec::new();
+    };
+    let balancers =
+        Record::<quorate_resources::elbv2::LoadBalancer>::list(cx.state, "").map(|it| it.data);
+    let logging = balancers.filter(|it| {
+        it.attributes.is_on("access_logs.s3.enabled")
+            && !it.attributes.text("access_logs.s3.bucket").is_empty()
+    });
+    let detail = format!(
+        "The access log is not delivered to its bucket, because the agent of {} has no s3-endpoint. Set s3-endpoint in agent.toml on each ingress machine.",
+        instance.id
+    );
+    logging
+        .map(|it| {
+            Item::new(
+                Kind::LoadBalancer,
+                it.load_balancer_name,
+                Condition::warning("Log not delivered", detail.clone()),
+            )
+        })
         .collect()
 }

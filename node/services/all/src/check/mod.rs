@@ -1,6 +1,8 @@
 //! `quorate check`: reports how well Quorate supports each resource of a Terraform stack, or a task definition. The module does no I/O.
 
 mod definition;
+mod dependencies;
+mod stack;
 mod table;
 mod terraform;
 
@@ -25,10 +27,12 @@ pub enum Verdict {
     Skipped,
     /// The resource behaves as it does on AWS.
     Works,
-    /// An argument that is unknown until the apply.
+    /// The result depends on a value that is unknown until the apply.
     NotChecked,
     /// The value is stored and returned, but has no effect.
     NoEffect,
+    /// The resource is supported, but depends on a resource that fails.
+    Blocked,
     /// An argument fails the apply.
     Refused,
     /// Quorate lacks the type.
@@ -102,7 +106,9 @@ pub fn stack(document: &Value, kept: &[String]) -> Result<Vec<Report>, String> {
         Some(kind) if !kept.contains(&it.provider) => resource(kind, it),
         _ => Report::new(&it.address, Verdict::Skipped, ""),
     };
-    Ok(resources.iter().map(report).collect())
+    let mut reports = Vec::from_iter(resources.iter().map(report));
+    stack::add_findings(&resources, &mut reports);
+    Ok(reports)
 }
 
 fn resource(kind: &str, resource: &Resource<'_>) -> Report {
@@ -135,6 +141,15 @@ fn resource(kind: &str, resource: &Resource<'_>) -> Report {
         };
         if holds {
             report.add(rule.path, rule.verdict, rule.note);
+        } else if rule.verdict == Verdict::Refused
+            && resource.is_set_later(rule.path)
+            && resource.texts(rule.path).is_empty()
+        {
+            report.add(
+                rule.path,
+                Verdict::NotChecked,
+                format!("The value is known only after the apply. {}", rule.note),
+            );
         }
     }
     operation.inspect(|operation| add_unread(&mut report, resource, entry, operation));
@@ -161,7 +176,11 @@ fn add_unread(report: &mut Report, resource: &Resource<'_>, entry: &Entry, opera
         for name in resource.arguments().filter(is_named_after).filter(|name| {
             !entry.outputs.contains(name) && resource.sets(name, entry.computed.contains(name))
         }) {
-            report.add(name, Verdict::Refused, "Remove it.");
+            report.add(
+                name,
+                Verdict::Refused,
+                "Quorate does not support this argument.",
+            );
         }
     }
 }
@@ -173,21 +192,34 @@ fn add_by_content(report: &mut Report, kind: &str, resource: &Resource<'_>) {
         .into_iter()
         .filter(|name| *name != "managed_policy_arns" || resource.is_new)
     {
-        for arn in resource.texts(name).iter().filter(|arn| {
-            arn.strip_prefix("arn:aws:iam::aws:policy")
-                .is_some_and(|place| Record::<ManagedPolicy>::of_aws(place).is_none())
-        }) {
-            report.add(
-                name,
-                Verdict::Refused,
-                format!("{arn} does not exist here. Remove it, or write a policy of your own."),
-            );
+        for arn in resource.texts(name) {
+            let Some(place) = arn.strip_prefix("arn:aws:iam::aws:policy") else {
+                continue;
+            };
+            if quorate_services_base::identity::rows::is_without_effect(place) {
+                report.add(
+                    name,
+                    Verdict::NoEffect,
+                    format!("{arn} allows nothing here."),
+                );
+            } else if Record::<ManagedPolicy>::of_aws(place).is_none() {
+                report.add(
+                    name,
+                    Verdict::Refused,
+                    format!(
+                        "{arn} does not exist here. Check its name, or write a policy of your own."
+                    ),
+                );
+            }
         }
     }
     match kind {
 "ecs_task_definition" => definition::add_of_terraform(report, values),
 "data.ssm_parameter" if text(&values["name"]).starts_with("/aws/service/") && ssm::public::value(text(&values["name"])).is_none() => report.add("name", Verdict::Refused, "The only public parameters are those of Fluent Bit and of the ECS-optimized image."),
 "cloudwatch_metric_alarm" => {
+            for why in resource.texts("metric_query.expression").iter().filter_map(|it| cloudwatch::math::Plan::check_expression(it).err()) {
+                report.add("metric_query.expression", Verdict::Refused, why.message());
+            }
 if let Some(name) = values["metric_name"].as_str() && !cloudwatch::is_published(text(&values["namespace"]), name) {
 (report.verdict, report.note) = (report.verdict.max(Verdict::NoEffect), format!("Nothing here publishes {name} in {}, so the alarm gets no data.", text(&values["namespace"])));
 }

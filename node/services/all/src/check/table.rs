@@ -71,7 +71,7 @@ impl Entry {
         match words.next()? {
             "computed" => self.computed.extend(words),
             "output" => self.outputs.extend(words),
-            kind @ ("refused" | "stored") => {
+            kind @ ("refused" | "stored" | "unchecked") => {
                 for condition in words {
                     let (path, pattern) = match condition.split_once('=') {
                         Some((path, pattern)) => (
@@ -84,10 +84,10 @@ impl Entry {
                         None => (condition, None),
                     };
                     self.rules.push(Rule {
-                        verdict: if kind == "refused" {
-                            Verdict::Refused
-                        } else {
-                            Verdict::NoEffect
+                        verdict: match kind {
+                            "refused" => Verdict::Refused,
+                            "stored" => Verdict::NoEffect,
+                            _ => Verdict::NotChecked,
                         },
                         path,
                         pattern,

@@ -1,9 +1,13 @@
 //! Finds the resources in `terraform show -json` of a plan or a state, and in a state file.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use quorate_services_base::json::{items, text};
+use regex::Regex;
 use serde_json::Value;
+
+use super::dependencies::{Dependencies, Modules};
 
 /// One instance of a resource or a data source.
 pub(super) struct Resource<'a> {
@@ -18,6 +22,9 @@ pub(super) struct Resource<'a> {
     /// `true` at each value that is known only after the apply.
     unknown: &'a Value,
     expressions: &'a Value,
+    /// Empty for a global resource, and if the document does not say.
+    pub(super) region: &'a str,
+    pub(super) dependencies: Dependencies,
 }
 
 /// The values at `path`. Where the path meets a list, it continues into every item.
@@ -43,6 +50,15 @@ impl<'a> Resource<'a> {
             address,
             kind: kind.map(|it| format!("{mode}{it}")),
             provider: String::new(),
+            region: text(&values["region"]),
+            dependencies: Dependencies {
+                blocks: [&of["depends_on"], &of["dependencies"]]
+                    .into_iter()
+                    .flat_map(items)
+                    .map(|it| without_indexes(text(it)))
+                    .collect(),
+                local: None,
+            },
             values,
             is_new: false,
             unknown: &Value::Null,
@@ -71,6 +87,14 @@ impl<'a> Resource<'a> {
         } else {
             is_given || self.is_unknown(path)
         }
+    }
+
+    /// Whether the user has set the argument to a value that is unknown until the apply.
+    pub(super) fn is_set_later(&self, path: &str) -> bool {
+        self.is_unknown(path)
+            && at(self.expressions, path)
+                .iter()
+                .any(|it| it["references"].is_array())
     }
 
     /// The strings at `path`. An ARN that is not known yet becomes a placeholder ARN with the service of the referenced resource.
@@ -120,7 +144,7 @@ pub(super) fn resources(document: &Value) -> Result<Vec<Resource<'_>>, String> {
     if document["errored"] == true {
         return Err("the plan has failed, so it lacks resources. Check a plan that was made against AWS, or the state".to_owned());
     }
-    let (mut all, mut configured) = (BTreeMap::new(), BTreeMap::new());
+    let mut all = BTreeMap::new();
     for state in [&document["prior_state"]["values"], &document["values"]] {
         add_module(&state["root_module"], &mut all);
     }
@@ -141,21 +165,15 @@ pub(super) fn resources(document: &Value) -> Result<Vec<Resource<'_>>, String> {
             all.remove(address);
         }
     }
-    add_configuration(
-        &document["configuration"]["root_module"],
-        "",
-        &mut configured,
-    );
-    let indexes = regex::Regex::new(r#"\[(?:[0-9]+|"(?:[^"\\]|\\.)*")\]"#).expect("it is valid");
-    for resource in all.values_mut() {
-        if let Some(block) = configured.get(&*indexes.replace_all(&resource.address, "")) {
-            (resource.provider, resource.expressions) = (
-                text(&block["provider_config_key"]).to_owned(),
-                &block["expressions"],
-            );
-        }
-    }
+    add_configuration(&document["configuration"], all.values_mut());
     Ok(all.into_values().collect())
+}
+
+/// The address of a resource's block.
+pub(super) fn without_indexes(address: &str) -> String {
+    static INDEXES: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"\[(?:[0-9]+|"(?:[^"\\]|\\.)*")\]"#).expect("it is valid"));
+    INDEXES.replace_all(address, "").into_owned()
 }
 
 fn add_module<'a>(module: &'a Value, all: &mut BTreeMap<&'a str, Resource<'a>>) {
@@ -170,14 +188,32 @@ fn add_module<'a>(module: &'a Value, all: &mut BTreeMap<&'a str, Resource<'a>>) 
         .for_each(|child| add_module(child, all));
 }
 
-fn add_configuration<'a>(module: &'a Value, prefix: &str, all: &mut BTreeMap<String, &'a Value>) {
-    all.extend(
-        items(&module["resources"])
-            .iter()
-            .map(|it| (format!("{prefix}{}", text(&it["address"])), it)),
+fn add_configuration<'a: 'b, 'b>(
+    configuration: &'a Value,
+    resources: impl Iterator<Item = &'b mut Resource<'a>>,
+) {
+    let modules = Modules::of(&configuration["root_module"]);
+    let blocks = BTreeMap::from_iter(
+        modules
+            .blocks()
+            .map(|(address, prefix, block)| (address, (block, modules.of_block(prefix, block)))),
     );
-    for (name, call) in module["module_calls"].as_object().into_iter().flatten() {
-        add_configuration(&call["module"], &format!("{prefix}module.{name}."), all);
+    for resource in resources {
+        let Some((block, dependencies)) = blocks.get(&without_indexes(&resource.address)) else {
+            continue;
+        };
+        text(&block["provider_config_key"]).clone_into(&mut resource.provider);
+        resource.expressions = &block["expressions"];
+        resource.dependencies = dependencies.clone();
+        // Before version 6 of the provider, only the provider has a region.
+        let is_global = ["aws_iam_", "aws_route53_"]
+            .iter()
+            .any(|it| text(&block["type"]).starts_with(it));
+        if resource.region.is_empty() && !is_global && block["mode"] != "data" {
+            resource.region = text(
+                &configuration["provider_config"][&resource.provider]["expressions"]["region"]["constant_value"],
+            );
+        }
     }
 }
 
@@ -199,9 +235,13 @@ fn of_state_file(block: &Value) -> impl Iterator<Item = Resource<'_>> {
         let address = it
             .get("index_key")
             .map_or_else(|| name.clone(), |index| format!("{name}[{index}]"));
-        Resource {
-            provider: provider.clone(),
-            ..Resource::new(block, address, &it["attributes"])
-        }
+        let mut resource = Resource::new(block, address, &it["attributes"]);
+        resource.provider.clone_from(&provider);
+        resource.dependencies.blocks.extend(
+            items(&it["dependencies"])
+                .iter()
+                .map(|it| without_indexes(text(it))),
+        );
+        resource
     })
 }

@@ -195,6 +195,11 @@ fn request_keys(cx: &Context<'_>, subject: &Subject, input: &Map<String, Value>)
         for (name, value) in &cx.caller.context.session.provider_keys {
             keys.add(name, value);
         }
+        for tag in &cx.caller.context.session.tags {
+            let name = format!("aws:PrincipalTag/{}", tag.key);
+            keys.remove(&name);
+            keys.add(name, &tag.value);
+        }
     }
     if let Some(address) = cx.caller.context.source_ip {
         keys.add("aws:SourceIp", address.to_string());

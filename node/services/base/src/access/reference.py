@@ -17,6 +17,7 @@ HERE = pathlib.Path(__file__).parent
 FOLDERS = {
     "acm": "acm",
     "application-autoscaling": "autoscaling",
+    "autoscaling": "auto_scaling",
     "cloudwatch": "cloudwatch",
     "ec2": "ec2",
     "ecr": "ecr",
@@ -41,6 +42,7 @@ EXTRA_ACTIONS = {"iam": ["PassRole"]}
 EC2_TYPES = {
     *("egress-only-internet-gateway", "elastic-ip", "internet-gateway", "natgateway", "network-acl", "prefix-list", "route-table"),
     *("security-group", "security-group-rule", "subnet", "vpc", "vpc-endpoint", "vpc-flow-log"),
+    *("dhcp-options", "key-pair", "launch-template", "vpc-peering-connection"),
 }
 
 

@@ -12,6 +12,7 @@ use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
 
 use super::{Need, is_active};
+use crate::account_aliases::AccountAliases;
 use crate::context::Context;
 use crate::identity::rows::{DENY_ALL, Entity, EntityKind, default_document};
 use crate::records::{Record, is_unreadable};
@@ -47,15 +48,12 @@ impl Rights {
         let mut policies: Vec<_> = unreadable
             .filter_map(|name| parsed(format!("of the unreadable group {name}"), DENY_ALL))
             .collect();
+        let aliases = AccountAliases::of(state, arn_scope);
         for holder in [entity].into_iter().chain(&groups) {
             let owner = format!("{} {}", holder.kind().word(), holder.data.name);
-            policies.extend(
-                holder
-                    .data
-                    .inline
-                    .iter()
-                    .filter_map(|(name, text)| parsed(format!("{name} of {owner}"), text)),
-            );
+            policies.extend(holder.data.inline.iter().filter_map(|(name, text)| {
+                parsed(format!("{name} of {owner}"), &aliases.resolve_policy(text))
+            }));
             policies.extend(managed(state, arn_scope, &holder.data.attached));
         }
         let (arn, mut keys) = (entity.arn(arn_scope), Keys::default());
@@ -139,8 +137,13 @@ fn managed<'a>(
     arn_scope: &'a ArnScope,
     arns: &'a [String],
 ) -> impl Iterator<Item = (String, Policy)> {
-    arns.iter()
-        .filter_map(|arn| parsed(arn.clone(), &default_document(state, arn_scope, arn)?))
+    let aliases = AccountAliases::of(state, arn_scope);
+    arns.iter().filter_map(move |arn| {
+        parsed(
+            arn.clone(),
+            &aliases.resolve_policy(&default_document(state, arn_scope, arn)?),
+        )
+    })
 }
 
 fn request<'a>(need: &'a Need, keys: &'a Keys, principals: &'a [&'a str]) -> Request<'a> {
@@ -250,10 +253,12 @@ impl Subject {
                 .access_key(&caller.access_key_id)
                 .map_or(Identity::Nobody, |key| Identity::of_key(cx, key)),
         };
-        let inline = session
-            .policy
-            .iter()
-            .filter_map(|text| parsed("given to AssumeRole".to_owned(), text));
+        let inline = session.policy.iter().filter_map(|text| {
+            parsed(
+                "given to AssumeRole".to_owned(),
+                &AccountAliases::of(cx.state, cx.arn_scope).resolve_policy(text),
+            )
+        });
         let session_policies = session.has_policies().then(|| {
             inline
                 .chain(managed(cx.state, cx.arn_scope, &session.policy_arns))

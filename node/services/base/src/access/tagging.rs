@@ -88,10 +88,11 @@ pub(crate) fn needs(
 /// The name of the action that tags what `operation` creates.
 pub fn action(service: &str, operation: &str) -> Option<&'static str> {
     Some(match (service, operation) {
-        // Session tags are refused.
+        // The permission for session tags is in the trust policy of the role.
         ("sts" | "quorate", _) => return None,
         ("route53", _) => "ChangeTagsForResource",
         ("acm", _) => "AddTagsToCertificate",
+        ("autoscaling", _) => "CreateOrUpdateTags",
         ("ec2", _) => "CreateTags",
         ("elasticloadbalancing", _) => "AddTags",
         ("iam", "CreatePolicy") => "TagPolicy",

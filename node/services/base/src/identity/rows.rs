@@ -26,6 +26,15 @@ pub(crate) const DENY_ALL: &str = r#"{"Version": "2012-10-17", "Statement": [{"E
 static AWS_POLICIES: LazyLock<BTreeMap<String, Value>> =
     LazyLock::new(|| serde_json::from_str(include_str!("managed.json")).expect("a test parses it"));
 
+/// The paths and names of AWS's other managed policies that deny nothing, one on each line. They can be attached, and allow nothing.
+const OTHER_POLICIES: &str = include_str!("other_policies.txt");
+
+/// Whether `place` is the path and name of an AWS managed policy that exists here only as a record.
+pub fn is_without_effect(place: &str) -> bool {
+    static SORTED: LazyLock<Vec<&str>> = LazyLock::new(|| OTHER_POLICIES.lines().collect());
+    SORTED.binary_search(&place).is_ok()
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntityKind {
     User,
@@ -173,6 +182,18 @@ impl Record<Entity> {
         )
     }
 
+    /// A role's trust policy, in which the principals of aliased accounts are those of this account.
+    pub fn trust_with(
+        &self,
+        aliases: &crate::account_aliases::AccountAliases<'_>,
+    ) -> Option<Policy> {
+        Policy::parse(
+            &aliases.resolve_policy(self.data.trust_policy.as_ref()?),
+            PolicyKind::Trust,
+        )
+        .ok()
+    }
+
     /// A role's trust policy.
     pub fn trust(&self) -> Option<Policy> {
         Policy::parse(self.data.trust_policy.as_ref()?, PolicyKind::Trust).ok()
@@ -218,12 +239,20 @@ impl Record<ManagedPolicy> {
     }
 
     pub fn all_of_aws() -> impl Iterator<Item = Self> {
-        AWS_POLICIES.keys().filter_map(|place| Self::of_aws(place))
+        AWS_POLICIES
+            .keys()
+            .map(String::as_str)
+            .chain(OTHER_POLICIES.lines())
+            .filter_map(Self::of_aws)
     }
 
     pub fn of_aws(place: &str) -> Option<Self> {
-        let document =
-            json!({"Version": "2012-10-17", "Statement": AWS_POLICIES.get(place)?}).to_string();
+        let nothing = || json!([{"Sid": "AllowsNothingInQuorate", "Effect": "Allow", "NotAction": "*", "Resource": "*"}]);
+        let statements = AWS_POLICIES
+            .get(place)
+            .cloned()
+            .or_else(|| is_without_effect(place).then(nothing))?;
+        let document = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
         let name = last_name(place);
         let policy = ManagedPolicy {
             name: name.to_owned(),

@@ -311,6 +311,17 @@ impl LaunchRequest {
         let network = network::check(cx.state, definition, self.network_configuration.as_ref())?;
         launch_volumes::check(definition, self.volume_configurations.as_ref())?;
         let overrides = TaskOverrides::parse(&self.overrides, &definition.spec)?;
+        if overrides
+            .parsed
+            .container_overrides
+            .iter()
+            .any(|it| it.gpus().is_some())
+        {
+            quorate_services_base::request::check_version(
+                cx.state,
+                quorate_core::StateVersion::CLIENTS,
+            )?;
+        }
         if overrides.parsed.changes_meaning_between_releases() {
             unsupported::check_nodes(cx)?;
         }

@@ -13,9 +13,7 @@ use serde_json::{Map, Value};
 use super::refusals;
 
 /// Members of the task's overrides that no agent can honour yet.
-const TASK_UNSUPPORTED: &[&str] = &["inferenceAcceleratorOverrides", "ephemeralStorage"];
-/// Members of a container's overrides that no agent can honour yet.
-const CONTAINER_UNSUPPORTED: &[&str] = &["resourceRequirements"];
+const TASK_UNSUPPORTED: &[&str] = &["inferenceAcceleratorOverrides"];
 
 /// Overrides that fit their definition.
 pub(crate) struct TaskOverrides {
@@ -40,6 +38,7 @@ impl TaskOverrides {
         check_names(&parsed, definition)?;
         check_sizes(&parsed)?;
         check_files(&parsed)?;
+        check_requirements(&parsed)?;
         refuse_unsupported(given)?;
         Ok(Self { document, parsed })
     }
@@ -99,15 +98,27 @@ fn check_files(overrides: &Overrides) -> Result<(), Exception> {
 }
 
 fn refuse_unsupported(given: &Map<String, Value>) -> Result<(), Exception> {
-    let containers = given.get("containerOverrides").and_then(Value::as_array);
-    let containers = containers
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_object);
-    let of_task = set_members(given, TASK_UNSUPPORTED).next();
-    let mut of_containers = containers.flat_map(|one| set_members(one, CONTAINER_UNSUPPORTED));
-    match of_task.or_else(|| of_containers.next()) {
+    match set_members(given, TASK_UNSUPPORTED).next() {
         Some(member) => Err(refusals::unsupported(&format!("{member} in overrides"))),
         None => Ok(()),
     }
+}
+
+/// As in a definition, a container can require only GPUs.
+fn check_requirements(overrides: &Overrides) -> Result<(), Exception> {
+    for container in &overrides.container_overrides {
+        let requirements = &container.resource_requirements;
+        if let Some(other) = requirements.iter().find(|it| it["type"] != "GPU") {
+            return Err(refusals::unsupported(&format!(
+                "{} in resourceRequirements",
+                other["type"].as_str().unwrap_or_default()
+            )));
+        }
+        if requirements.len() > 1 || !requirements.is_empty() && container.gpus().is_none() {
+            return Err(Exception::invalid_parameter(
+                "'resourceRequirements' can have only one GPU entry, and its value must be a positive integer.",
+            ));
+        }
+    }
+    Ok(())
 }

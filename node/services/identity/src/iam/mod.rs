@@ -13,6 +13,7 @@ mod policies;
 pub mod presets;
 pub mod providers;
 mod request;
+mod service_linked_roles;
 mod simulate;
 pub mod task_roles;
 
@@ -143,5 +144,8 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
 
         row!(list, "SimulatePrincipalPolicy", "{PolicySourceArn}", simulate::simulate),
         row!(list, "SimulateCustomPolicy", "*", simulate::simulate),
+        row!(write, "CreateServiceLinkedRole", "role/{AWSServiceName}", service_linked_roles::create).since(StateVersion::CLIENTS).stored_only("The role has no permissions, and nothing assumes it."),
+        row!(write, "DeleteServiceLinkedRole", ROLE, service_linked_roles::delete).since(StateVersion::CLIENTS),
+        row!(read, "GetServiceLinkedRoleDeletionStatus", "role/{DeletionTaskId}", service_linked_roles::deletion_status),
     ],
 };

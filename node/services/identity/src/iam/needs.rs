@@ -15,6 +15,28 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         if operation.name.contains("OpenIDConnectProvider") {
             return super::providers::need(cx, action, text);
         }
+        let role = |place: &str| {
+            Need::new(
+                action.clone(),
+                arn::global(cx.arn_scope, "iam", &format!("role{place}")),
+            )
+        };
+        match operation.name {
+            "CreateServiceLinkedRole" => {
+                let (path, name) =
+                    super::service_linked_roles::place(text, texts(input, "CustomSuffix").next());
+                return role(&(path + &name));
+            }
+            "GetServiceLinkedRoleDeletionStatus" => {
+                return role(
+                    text.trim_start_matches("task")
+                        .rsplit_once('/')
+                        .unwrap_or_default()
+                        .0,
+                );
+            }
+            _ => {}
+        }
         let (kind, name) = match operation.resource.split_once('/') {
             Some((word, _)) => (word, text),
             None => (kind_in(text), last_name(text)),

@@ -76,6 +76,11 @@ impl TaskRoles<'_> {
         Ok((session, role))
     }
 
+    /// The name of a task's role, if the task may still assume it.
+    pub(crate) fn role_name(&self, task: &Task) -> Result<String, Exception> {
+        Ok(self.session(task)?.1.data.name)
+    }
+
     /// Whether the cluster could have issued this session to a task by now.
     pub(crate) fn may_have_issued(&self, shown: &Session) -> bool {
         let id = shown

@@ -28,7 +28,7 @@ description: request.description.or_empty().to_owned(), enabled: true, key_state
 // This older member cannot represent the newer key specs.
 customer_master_key_spec: (!spec.starts_with("ML_") && !spec.contains("EDWARDS")).then(|| spec.to_owned()),
 key_usage: request.key_usage.given().unwrap_or("ENCRYPT_DECRYPT").to_owned(), multi_region_configuration: None, multi_region: request.multi_region == Some(true), origin: "AWS_KMS".to_owned(),
-policy: request.policy.clone().unwrap_or_else(|| json!({"Version": "2012-10-17", "Id": "key-default-1", "Statement": [statement]}).to_string()), rotation_days: None })
+policy: request.policy.clone().unwrap_or_else(|| json!({"Version": "2012-10-17", "Id": "key-default-1", "Statement": [statement]}).to_string()), rotation_days: None, grants: Vec::new() })
 }
 
 pub(super) fn create(

@@ -2,6 +2,7 @@
 //! cryptographic operation.
 
 mod aliases;
+mod grants;
 mod keys;
 pub mod rows;
 mod types;
@@ -47,5 +48,8 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "UpdateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}", "key/{AliasName}"]).since(SINCE),
         operation!(NAME, write, "DeleteAlias", "{AliasName}", aliases::delete).also(&["key/{AliasName}"]).since(SINCE),
         operation!(NAME, list, "ListAliases", "*", aliases::list),
+        operation!(NAME, write, "CreateGrant", "key/{KeyId}", grants::create).stored_only(UNUSED).since(StateVersion::CLIENTS),
+        operation!(NAME, list, "ListGrants", "key/{KeyId}", grants::list),
+        operation!(NAME, write, "RevokeGrant", "key/{KeyId}", grants::revoke).since(StateVersion::CLIENTS),
     ],
 };

@@ -33,6 +33,8 @@ pub struct Key {
     pub(super) origin: String,
     pub(super) policy: String,
     pub(super) rotation_days: Option<i64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) grants: Vec<Value>,
 }
 
 impl Resource for Key {

@@ -127,6 +127,16 @@ pub(super) struct ListAliasesResponse {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct ListGrantsRequest {
+    pub(super) grant_id: Option<String>,
+    pub(super) grantee_principal: Option<String>,
+    pub(super) grantee_service_principal: Option<String>,
+    #[serde(default)]
+    pub(super) key_id: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct ListKeysRequest {}
 
 #[derive(Default, Serialize)]
@@ -146,6 +156,15 @@ pub(super) struct PutKeyPolicyRequest {
     #[serde(default)]
     pub(super) policy: String,
     pub(super) policy_name: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct RevokeGrantRequest {
+    #[serde(default)]
+    pub(super) grant_id: String,
+    #[serde(default)]
+    pub(super) key_id: String,
 }
 
 #[derive(Default, Deserialize)]

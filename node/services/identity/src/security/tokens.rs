@@ -211,6 +211,19 @@ pub fn revoke_if_kept(state: &State, id: &str, changes: &mut Changes) {
     }
 }
 
+/// Revokes the unused single-use tokens of a restored state, because a machine may have used them after the backup.
+pub fn revoke_single_use(state: &State, changes: &mut Changes) {
+    for mut token in Record::<Token>::list(state, "") {
+        if (token.data.uses, token.data.used) == (1, 0)
+            && !token.data.is_revoked
+            && token.data.expires_at > state.now()
+        {
+            token.data.is_revoked = true;
+            changes.put(&token);
+        }
+    }
+}
+
 /// Resolves the cluster of an agent's token. The cluster must exist, except for the default cluster, which agents create.
 fn joinable(cx: &Context<'_>, text: Option<&str>) -> Result<ClusterName, Exception> {
     let name = clusters::named(cx, text)?;

@@ -3,7 +3,7 @@
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::policy::PolicyKind;
-use quorate_aws::sigv4::SessionScope;
+use quorate_aws::sigv4::{SessionScope, SessionTag};
 use quorate_core::{StateVersion, version};
 use quorate_services_base::access::{KeyStamp, Need, each_named};
 use quorate_services_base::context::Context;
@@ -25,24 +25,50 @@ pub(super) const SECONDS_DEFAULT: u64 = 3_600;
 const CHAINED_SECONDS_MAX: u64 = 3_600;
 /// Limits session policies, because they are embedded in the token, which must fit into an HTTP header.
 const SESSION_POLICY_BYTES_MAX: usize = 2048;
+/// Session tags are embedded in the token too.
+const SESSION_TAGS_BYTES_MAX: usize = 2048;
 
 pub(super) fn needs(
     cx: &Context<'_>,
     operation: &Operation,
     input: &Map<String, Value>,
 ) -> Vec<Need> {
-    each_named(operation, input, "*", |action, arn| {
-        match role_name(cx, arn)
-            .ok()
-            .and_then(|name| EntityKind::Role.get(cx.state, name))
-        {
-            Some(role) => Need {
-                trust: role.trust(),
-                ..Need::new(action, role.arn(cx.arn_scope)).tagged(Some(&role.tags))
-            },
-            None => Need::new(action, arn),
-        }
-    })
+    let need = |action: &str, arn: &str| match role_name(cx, arn)
+        .ok()
+        .and_then(|name| EntityKind::Role.get(cx.state, name))
+    {
+        Some(role) => Need {
+            trust: role.trust_with(&quorate_services_base::account_aliases::AccountAliases::of(
+                cx.state,
+                cx.arn_scope,
+            )),
+            ..Need::new(action, role.arn(cx.arn_scope)).tagged(Some(&role.tags))
+        },
+        None => Need::new(action, arn),
+    };
+    let mut needs = each_named(operation, input, "*", |action, arn| need(&action, arn));
+    let inherits_tags = cx
+        .caller
+        .context
+        .session
+        .tags
+        .iter()
+        .any(|it| it.is_transitive);
+    if inherits_tags
+        || input
+            .get("Tags")
+            .and_then(Value::as_array)
+            .is_some_and(|it| !it.is_empty())
+    {
+        let transitive = quorate_services_base::access::values_at(input, "TransitiveTagKeys");
+        needs.extend(each_named(operation, input, "*", |_, arn| {
+            let tagging = need("sts:TagSession", arn);
+            transitive.iter().fold(tagging, |need, key| {
+                need.with_key("sts:TransitiveTagKeys", key)
+            })
+        }));
+    }
+    needs
 }
 
 pub(super) fn assume_role(
@@ -61,15 +87,10 @@ pub(super) fn assume_role(
         ));
     }
     let mut scope = session_policies(cx, request.policy.clone(), &request.policy_arns)?;
+    scope.tags = session_tags(cx, &request)?;
     let (name, id) = match EntityKind::Role.get(cx.state, name).map(|role| role.data) {
         Some(role) => {
             check_duration(&role, seconds)?;
-            if let Some(tag) = request.tags.first() {
-                return Err(Exception::unsupported(&format!(
-                    "A session tag ({}={})",
-                    tag.key, tag.value
-                )));
-            }
             scope.role_id = Some(role.id.clone());
             (role.name, role.id)
         }
@@ -90,6 +111,61 @@ pub(super) fn assume_role(
         )
     };
     Ok(shown(cx, session))
+}
+
+/// The tags of a new session: the transitive tags of the caller's session, and those of the request.
+fn session_tags(
+    cx: &Context<'_>,
+    request: &AssumeRoleRequest,
+) -> Result<Vec<SessionTag>, Exception> {
+    let inherited = cx
+        .caller
+        .context
+        .session
+        .tags
+        .iter()
+        .filter(|it| it.is_transitive);
+    let mut tags: Vec<SessionTag> = inherited.cloned().collect();
+    for tag in &request.tags {
+        if tags.iter().any(|it| it.key.eq_ignore_ascii_case(&tag.key)) {
+            return Err(Exception::invalid_parameter(format!(
+                "The session tag {} is given twice, or is a transitive tag of the calling session.",
+                tag.key
+            )));
+        }
+        tags.push(SessionTag {
+            key: tag.key.clone(),
+            value: tag.value.clone(),
+            is_transitive: false,
+        });
+    }
+    for key in &request.transitive_tag_keys {
+        let tag = tags.iter_mut().find(|it| it.key.eq_ignore_ascii_case(key));
+        tag.ok_or_else(|| {
+            Exception::invalid_parameter(format!(
+                "The transitive tag key {key} is not among the session tags."
+            ))
+        })?
+        .is_transitive = true;
+    }
+    if tags
+        .iter()
+        .map(|it| it.key.len() + it.value.len())
+        .sum::<usize>()
+        > SESSION_TAGS_BYTES_MAX
+    {
+        return Err(Exception::new(
+            Kind::Modeled("PackedPolicyTooLargeException"),
+            format!(
+                "The keys and values of session tags can have at most {SESSION_TAGS_BYTES_MAX} bytes together."
+            ),
+        ));
+    }
+    if !tags.is_empty() {
+        version::admit(cx.state, StateVersion::CLIENTS)
+            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
+    }
+    Ok(tags)
 }
 
 pub(super) fn check_session_name(name: &str) -> Result<(), Exception> {
@@ -152,7 +228,7 @@ pub(super) fn session_policies(
         policy,
         policy_arns,
         issued_at: Some(cx.now),
-        provider_keys: Vec::new(),
+        ..SessionScope::default()
     };
     if scope.has_policies() {
         version::admit(cx.state, StateVersion::SECURITY)
@@ -191,21 +267,14 @@ pub(super) fn session_policies(
     }
 }
 
-/// The role name in an ARN. The ARN's account must be this account or an alias of it, because pipelines name their role by its full ARN.
+/// The role name in an ARN, whose account must be this account.
 pub(super) fn role_name<'a>(cx: &Context<'_>, arn: &'a str) -> Result<&'a str, Exception> {
     let ours = arn::global(cx.arn_scope, "iam", "role/");
-    let is_alias = |account: &str| {
-        cx.operation == "AssumeRoleWithWebIdentity"
-            && quorate_services_base::image_rows::settings(cx.state)
-                .data
-                .aliases
-                .contains(account)
-    };
     let parts = arn
         .strip_prefix("arn:aws:iam::")
         .and_then(|rest| rest.split_once(":role/"));
     let name = parts
-        .filter(|(account, _)| *account == cx.arn_scope.account || is_alias(account))
+        .filter(|(account, _)| *account == cx.arn_scope.account)
         .and_then(|(_, path)| path.rsplit('/').next());
     let name = name.filter(|name| quorate_services_base::identity::is_iam_name(name, 1..=64));
     name.ok_or_else(|| {

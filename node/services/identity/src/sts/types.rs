@@ -16,6 +16,8 @@ pub(super) struct AssumeRoleRequest {
     pub(super) role_session_name: String,
     #[serde(default)]
     pub(super) tags: Vec<Tag>,
+    #[serde(default)]
+    pub(super) transitive_tag_keys: Vec<String>,
 }
 
 #[derive(Default, Serialize)]

@@ -46,7 +46,11 @@ pub fn need(state: &State, arn_scope: &ArnScope, action: &str, name: &str) -> Ne
         .and_then(|it| it.data.policy.as_ref())
         .filter(|_| !reads_upload);
     Need {
-        resource_policy: policy.and_then(|text| Policy::parse(text, PolicyKind::Resource).ok()),
+        resource_policy: policy.and_then(|text| {
+            let aliases =
+                quorate_services_base::account_aliases::AccountAliases::of(state, arn_scope);
+            Policy::parse(&aliases.resolve_policy(text), PolicyKind::Resource).ok()
+        }),
         is_absent: is_repository_name(name) && state.table().get(&key).is_none(),
         ..Need::new(action, repository_arn(arn_scope, name))
             .tagged(found.as_ref().map(|it| &it.tags))

@@ -3,40 +3,46 @@
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
 use quorate_proto::monitoring::SeriesRange;
-use quorate_resources::autoscaling::TrackingConfiguration;
-use quorate_resources::cloudwatch::{Dimension, Statistic};
+use quorate_resources::autoscaling::{CustomMetric, TrackingConfiguration};
+use quorate_resources::cloudwatch::{Dimension, Metric, MetricQuery, MetricStat, Statistic};
 use quorate_services_base::request::{Given as _, refuse_others, validation};
 
-use crate::cloudwatch::metric::{self, MetricId, Samples};
+use crate::cloudwatch::math::{Plan, Window};
+use crate::cloudwatch::metric::{self, Samples};
 
 /// Queries end at least this many seconds in the past, so that samples have time to arrive.
 const SETTLE_S: i64 = 2;
 
-/// A statistic of a metric over consecutive periods.
+/// The values of a metric or an expression over consecutive periods.
 pub struct Query {
-    pub id: MetricId,
-    statistic: Statistic,
-    unit: Option<String>,
+    /// The metric's name, or the label of the expression.
+    pub name: String,
+    plan: Plan,
     pub period_s: i64,
     /// The query window advances in steps of at least this many seconds.
     step_s: i64,
 }
 
 impl Query {
-    pub fn new(id: MetricId, unit: Option<String>, statistic: Statistic, period_s: i64) -> Self {
+    pub fn new(queries: &[MetricQuery]) -> Result<Self, Exception> {
+        let plan = Plan::single(queries)?;
+        let returned = queries.iter().find(|it| it.return_data != Some(false));
+        let name = returned.map(|it| {
+            let of_metric = it
+                .metric_stat
+                .as_ref()
+                .and_then(|it| it.metric.metric_name.as_ref());
+            it.label.as_ref().or(of_metric).unwrap_or(&it.id).clone()
+        });
+        let period_s = plan.period_s();
         // Some metrics arrive once a minute, so sums and counts are correct only over whole minutes.
-        let step_s = if matches!(statistic, Statistic::Sum | Statistic::SampleCount) {
-            period_s.min(60)
-        } else {
-            10
-        };
-        Self {
-            id,
-            statistic,
-            unit,
+        let step_s = if plan.counts() { period_s.min(60) } else { 10 };
+        Ok(Self {
+            name: name.unwrap_or_default(),
+            plan,
             period_s,
             step_s,
-        }
+        })
     }
 
     fn builtin(
@@ -45,19 +51,21 @@ impl Query {
         dimensions: &[(&str, &str)],
         statistic: Statistic,
     ) -> Self {
-        let dimensions: Vec<_> = dimensions
-            .iter()
-            .map(|&(name, value)| Dimension {
-                name: name.to_owned(),
-                value: value.to_owned(),
-            })
-            .collect();
-        Self::new(
-            MetricId::new(namespace, name, &dimensions),
-            None,
-            statistic,
-            10,
-        )
+        let dimensions = dimensions.iter().map(|&(name, value)| Dimension {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        });
+        let stat = MetricStat {
+            metric: Metric {
+                namespace: Some(namespace.to_owned()),
+                metric_name: Some(name.to_owned()),
+                dimensions: dimensions.collect(),
+            },
+            period: Some(10),
+            stat: statistic.to_string(),
+            unit: None,
+        };
+        Self::new(&stat.into_queries()).expect("its period and its statistic are valid")
     }
 
     pub fn of_service(name: &str, resource_id: &str) -> Self {
@@ -86,31 +94,28 @@ impl Query {
         )
     }
 
-    pub fn range(&self, periods: i64, now: Millis) -> SeriesRange {
+    /// The window of the newest `periods` periods.
+    pub fn window(&self, periods: i64, now: Millis) -> Window {
         let (span_s, settled_s) = (periods * self.period_s, (now.0 / 1000) as i64 - SETTLE_S);
         let resolution_s = metric::tier(self.period_s, span_s + self.step_s)
             .map_or(self.period_s, |(resolution_s, _)| resolution_s);
         let end_s = settled_s - settled_s % self.step_s.max(resolution_s);
-        SeriesRange {
-            key: self.id.key(),
-            resolution_s: resolution_s as u32,
+        Window {
             start_s: end_s - span_s,
             end_s,
+            resolution_s,
         }
     }
 
-    /// The statistic for each period, newest first.
-    pub fn values(&self, range: &SeriesRange, samples: &Samples) -> Vec<Option<f64>> {
-        let periods = samples.periods(range.start_s, self.period_s, self.unit.as_deref());
-        let starts = (1..=(range.end_s - range.start_s) / self.period_s)
-            .map(|age| range.end_s - age * self.period_s);
-        starts
-            .map(|start_s| {
-                periods
-                    .iter()
-                    .find(|one| one.time_s == start_s)
-                    .map(|one| metric::value(self.statistic, one))
-            })
+    pub fn ranges(&self, window: Window) -> Vec<SeriesRange> {
+        self.plan.ranges(&|_| window)
+    }
+
+    /// The value for each period, newest first. `samples` start with the answers to [`Self::ranges`].
+    pub fn values(&self, window: Window, samples: &[Samples]) -> Vec<Option<f64>> {
+        let values = self.plan.values(window, samples);
+        let ages = 1..=(window.end_s - window.start_s) / self.period_s;
+        ages.map(|age| values.get(&(window.end_s - age * self.period_s)).copied())
             .collect()
     }
 }
@@ -153,24 +158,38 @@ pub fn tracked_metric(
         }
         ("", Some(custom)) => {
             refuse_others(&custom.others)?;
-            let (Some(namespace), Some(name)) =
-                (custom.namespace.given(), custom.metric_name.given())
-            else {
-                return Err(validation(
-                    "A customized metric needs a Namespace, a MetricName and a Statistic",
-                ));
-            };
-            let statistic = metric::parse_statistic(custom.statistic.as_deref())
-                .map_err(|error| validation(error.message()))?;
-            let id = MetricId::new(
-                namespace,
-                name,
-                custom.dimensions.as_deref().unwrap_or_default(),
-            );
-            Ok(Query::new(id, custom.unit.clone(), statistic, 60))
+            Query::new(&custom_queries(custom)?).map_err(|error| validation(error.message()))
         }
         _ => Err(validation(
             "Target tracking needs one metric: ECSServiceAverageCPUUtilization, ECSServiceAverageMemoryUtilization, ALBRequestCountPerTarget or a customized one",
+        )),
+    }
+}
+
+fn custom_queries(custom: &CustomMetric) -> Result<Vec<MetricQuery>, Exception> {
+    let queries = custom.metrics.clone().filter(|it| !it.is_empty());
+    match (
+        queries,
+        custom.namespace.given(),
+        custom.metric_name.given(),
+        custom.statistic.given(),
+    ) {
+        (Some(queries), None, None, None) => Ok(queries),
+        (None, Some(_), Some(_), Some(statistic)) => {
+            let stat = MetricStat {
+                metric: Metric {
+                    namespace: custom.namespace.clone(),
+                    metric_name: custom.metric_name.clone(),
+                    dimensions: custom.dimensions.clone().unwrap_or_default(),
+                },
+                period: None,
+                stat: statistic.to_owned(),
+                unit: custom.unit.clone(),
+            };
+            Ok(stat.into_queries())
+        }
+        _ => Err(validation(
+            "A customized metric needs a Namespace, a MetricName and a Statistic, or else only Metrics",
         )),
     }
 }

@@ -161,8 +161,6 @@ impl AlarmChange {
         let Alarm {
             alarm_name,
             alarm_description,
-            namespace,
-            metric_name,
             status,
             ..
         } = &self.alarm;
@@ -173,8 +171,12 @@ impl AlarmChange {
                 .map(|it| format!("{}={}", it.name, it.value)),
         )
         .join(" ");
+        let watched = match (&self.alarm.namespace, &self.alarm.metric_name) {
+            (Some(namespace), Some(name)) => format!("{namespace} {name} {dimensions}"),
+            _ => without_nulls(&self.alarm.metrics).to_string(),
+        };
         format!(
-            "The alarm \"{alarm_name}\" went from {} to {} at {}.\n\n{}\n\nMetric: {namespace} {metric_name} {dimensions}\n{}",
+            "The alarm \"{alarm_name}\" went from {} to {} at {}.\n\n{}\n\nMetric: {watched}\n{}",
             self.before.state_value,
             status.state_value,
             time_text(status.state_transitioned_timestamp),
@@ -186,12 +188,19 @@ impl AlarmChange {
     fn message(&self, cx: &Context<'_>) -> Value {
         let (alarm, condition) = (&self.alarm, &self.alarm.condition);
         let mut trigger = json!({
-                    "MetricName": alarm.metric_name, "Namespace": alarm.namespace, "StatisticType": "Statistic", "Unit": alarm.unit, "Period": alarm.period,
-                    "Statistic": alarm.statistic.as_str().replace("Count", "_Count").to_uppercase(),
+                    "MetricName": alarm.metric_name, "Namespace": alarm.namespace, "StatisticType": "Statistic", "Unit": alarm.unit, "Period": alarm.period_s(),
+                    "Statistic": alarm.statistic.map(|it| it.as_str().replace("Count", "_Count").to_uppercase()),
                     "Dimensions": Value::from_iter(alarm.dimensions.iter().map(|it| json!({"name": it.name, "value": it.value}))),
                     "EvaluationPeriods": condition.evaluation_periods, "ComparisonOperator": condition.comparison_operator, "Threshold": condition.threshold,
                     "TreatMissingData": condition.treat_missing_data.map_or("", |it| it.as_str()), "EvaluateLowSampleCountPercentile": "",
         });
+        if let Some(percentile) = &alarm.extended_statistic {
+            trigger["StatisticType"] = "ExtendedStatistic".into();
+            trigger["ExtendedStatistic"] = percentile.as_str().into();
+        }
+        if alarm.metrics.is_some() {
+            trigger["Metrics"] = without_nulls(&alarm.metrics);
+        }
         if let Some(count) = condition.datapoints_to_alarm {
             trigger["DatapointsToAlarm"] = count.into();
         }
@@ -207,16 +216,20 @@ impl AlarmChange {
     fn event(&self, cx: &Context<'_>, id: &str) -> Value {
         let alarm = &self.alarm;
         let state = |it: &AlarmStatus| json!({"value": it.state_value, "reason": it.state_reason, "reasonData": it.state_reason_data, "timestamp": time_text(it.state_transitioned_timestamp)});
-        let dimensions =
-            BTreeMap::from_iter(alarm.dimensions.iter().map(|it| (&it.name, &it.value)));
-        let metric = json!({"namespace": alarm.namespace, "name": alarm.metric_name, "dimensions": dimensions});
-        let query = json!({"id": derived_uuid(&alarm.alarm_arn), "returnData": true, "metricStat": {"metric": metric, "period": alarm.period, "stat": alarm.statistic}});
+        let queries = alarm.queries().into_iter().map(|query| {
+let stat = query.metric_stat.map(|quorate_resources::cloudwatch::MetricStat { metric, period, stat, .. }| {
+let dimensions = BTreeMap::from_iter(metric.dimensions.iter().map(|it| (&it.name, &it.value)));
+json!({"metric": {"namespace": metric.namespace, "name": metric.metric_name, "dimensions": dimensions}, "period": period, "stat": stat})
+});
+let id = if alarm.metrics.is_some() { query.id } else { derived_uuid(&alarm.alarm_arn) };
+json!({"id": id, "returnData": query.return_data != Some(false), "metricStat": stat, "expression": query.expression, "label": query.label})
+});
         without_nulls(&json!({
                     "version": "0", "id": id, "detail-type": "CloudWatch Alarm State Change", "source": "aws.cloudwatch", "account": cx.arn_scope.account,
                     "time": format!("{:.0}", timestamp(time_of(alarm.status.state_transitioned_timestamp))), "region": cx.arn_scope.region, "resources": [alarm.alarm_arn],
                     "detail": {
                         "alarmName": alarm.alarm_name, "state": state(&alarm.status), "previousState": state(&self.before),
-                        "configuration": {"description": alarm.alarm_description, "metrics": [query]},
+                        "configuration": {"description": alarm.alarm_description, "metrics": Vec::from_iter(queries)},
                     },
         }))
     }

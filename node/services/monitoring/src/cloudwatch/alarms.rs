@@ -21,6 +21,7 @@ use quorate_services_base::tags::pairs;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use super::math::Plan;
 use super::metric::{self, MetricId};
 use super::types::*;
 use super::{alarm_changes, dashboards};
@@ -28,6 +29,8 @@ use super::{alarm_changes, dashboards};
 const HISTORY_MAX: usize = 20;
 const SUMMARY_BYTES_MAX: usize = 255;
 const PAGE_DEFAULT: usize = 50;
+/// Limits the size of an alarm's row.
+const QUERIES_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -138,23 +141,12 @@ pub fn check_window(period: i64, periods: i64) -> Result<(), Exception> {
 
 /// Builds an alarm from a request, in its initial state.
 fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Exception> {
-    fn required<T>(name: &str, member: Option<T>) -> Result<T, Exception> {
-        member.ok_or_else(|| validation(format!("The parameter {name} is required.")))
-    }
-    let (namespace, metric_name) = (
-        required("Namespace", request.namespace)?,
-        required("MetricName", request.metric_name)?,
-    );
-    let (statistic, period) = (
-        required("Statistic", request.statistic)?,
-        required("Period", request.period)?,
-    );
+    check_metric(cx, &request)?;
     let (periods, threshold) = (
         required("EvaluationPeriods", request.evaluation_periods)?,
         required("Threshold", request.threshold)?,
     );
     let comparison = required("ComparisonOperator", request.comparison_operator)?;
-    check_window(period, periods)?;
     if request.datapoints_to_alarm > Some(periods) {
         return Err(validation(
             "DatapointsToAlarm must be less than or equal to EvaluationPeriods.",
@@ -166,17 +158,22 @@ fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Except
         })
     };
     let now = cx.now.as_epoch_seconds();
-    Ok(Alarm {
+    let alarm = Alarm {
         alarm_arn: alarm_arn(cx, &request.alarm_name),
         alarm_name: request.alarm_name,
         alarm_description: request.alarm_description,
         alarm_configuration_updated_timestamp: now,
-        namespace,
-        metric_name,
+        namespace: request.namespace,
+        metric_name: request.metric_name,
         dimensions: request.dimensions,
         unit: request.unit,
-        statistic: metric::parse_statistic(Some(&statistic))?,
-        period,
+        statistic: request
+            .statistic
+            .map(|it| metric::parse_statistic(Some(&it)))
+            .transpose()?,
+        extended_statistic: request.extended_statistic,
+        period: request.period,
+        metrics: Some(request.metrics).filter(|it| !it.is_empty()),
         condition: AlarmCondition {
             treat_missing_data: request.treat_missing_data.map(treatment).transpose()?,
             comparison_operator: Comparison::parse(&comparison)
@@ -198,7 +195,49 @@ fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Except
             state_transitioned_timestamp: now,
             history: Vec::new(),
         },
-    })
+    };
+    check_window(Plan::single(&alarm.queries())?.period_s(), periods)?;
+    Ok(alarm)
+}
+
+fn required<T>(name: &str, member: Option<T>) -> Result<T, Exception> {
+    member.ok_or_else(|| validation(format!("The parameter {name} is required.")))
+}
+
+/// Checks that the request says in exactly one way what the alarm watches.
+fn check_metric(cx: &Context<'_>, request: &PutMetricAlarmInput) -> Result<(), Exception> {
+    let statistics = [&request.statistic, &request.extended_statistic]
+        .into_iter()
+        .flatten()
+        .count();
+    if request.metrics.is_empty() {
+        required("Namespace", request.namespace.as_ref())?;
+        required("MetricName", request.metric_name.as_ref())?;
+        required("Statistic", (statistics > 0).then_some(()))?;
+        required("Period", request.period)?;
+        if statistics > 1 {
+            return Err(validation(
+                "Statistic and ExtendedStatistic cannot be used together.",
+            ));
+        }
+    } else if statistics > 0
+        || request.namespace.is_some()
+        || request.metric_name.is_some()
+        || request.period.is_some()
+        || !request.dimensions.is_empty()
+    {
+        return Err(validation(
+            "Metrics cannot be used together with Namespace, MetricName, Dimensions, Period or a statistic.",
+        ));
+    }
+    if !request.metrics.is_empty() || request.extended_statistic.is_some() {
+        quorate_services_base::request::check_version(
+            cx.state,
+            quorate_core::StateVersion::CLIENTS,
+        )?;
+    }
+    quorate_services_base::request::check_size("Metrics", &request.metrics, QUERIES_BYTES_MAX)?;
+    super::metric_data::check_account(cx, &request.metrics)
 }
 
 pub(super) fn add_history(
@@ -355,8 +394,10 @@ pub(super) fn describe_for_metric(
                 && request
                     .statistic
                     .given()
-                    .is_none_or(|name| name == alarm.statistic.as_str())
-                && request.period.is_none_or(|period| period == alarm.period)
+                    .is_none_or(|name| Some(name) == alarm.statistic.map(|it| it.as_str()))
+                && (request.extended_statistic.is_none()
+                    || request.extended_statistic == alarm.extended_statistic)
+                && (request.period.is_none() || request.period == alarm.period)
                 && (request.unit.is_none() || request.unit == alarm.unit)
         });
     Ok(DescribeAlarmsForMetricOutput {

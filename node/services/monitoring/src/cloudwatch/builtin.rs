@@ -6,7 +6,7 @@ use quorate_core::State;
 use quorate_core::balancing::rows::{self, BALANCER, GROUP, RegisteredTarget, TARGET};
 use quorate_core::state::{DesiredStatus, Health, Instance, InstanceStatus, Task};
 use quorate_core::table::RowKey;
-use quorate_proto::monitoring::{Bucket, Series, TaskUsage, Traffic};
+use quorate_proto::monitoring::{Bin, Bucket, Series, TaskUsage, Traffic};
 use quorate_services_network::elbv2::rows::balancers_of;
 
 use super::metric::{self, INSIGHTS, MetricId};
@@ -98,8 +98,8 @@ impl Points {
             self.add_series(Series {
                 key,
                 unit: unit.to_owned(),
-                resolution_s: 0,
                 buckets: vec![bucket],
+                ..Series::default()
             });
         }
     }
@@ -196,6 +196,7 @@ impl Points {
                     sum: traffic.seconds_sum,
                     min: traffic.seconds_min,
                     max: traffic.seconds_max,
+                    bins: response_times(traffic),
                 },
             );
             for (status, count) in responses.clone().filter(|(status, _)| **status >= 200) {
@@ -360,6 +361,19 @@ impl Points {
             }
         }
     }
+}
+
+/// The distribution that a proxy has reported, checked like any input.
+fn response_times(traffic: &Traffic) -> Vec<Bin> {
+    let mut bins = Vec::new();
+    for bin in traffic
+        .seconds
+        .iter()
+        .filter(|it| it.count > 0.0 && it.count.is_finite())
+    {
+        quorate_proto::distribution::add(&mut bins, *bin);
+    }
+    bins
 }
 
 fn is_application(balancer: &RowKey) -> bool {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use quorate_aws::exception::Exception;
-use quorate_proto::monitoring::{Bucket, NodeReply};
+use quorate_proto::distribution;
+use quorate_proto::monitoring::{Bucket, NodeReply, Series};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::types::Metric;
-use quorate_resources::cloudwatch::{Alarm, Dimension, Statistic};
+use quorate_resources::cloudwatch::{Alarm, Dimension, Metric, Statistic};
 use quorate_services_base::request::error;
 
 /// The resolutions in seconds at which every series is kept, each with how far back it goes.
@@ -24,7 +24,7 @@ pub(super) fn invalid(message: impl Into<String>) -> Exception {
 }
 
 /// The namespace, the name and the dimensions.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MetricId(
     pub(super) String,
     pub(super) String,
@@ -40,7 +40,17 @@ impl MetricId {
     }
 
     pub fn of(alarm: &Alarm) -> Self {
-        Self::new(&alarm.namespace, &alarm.metric_name, &alarm.dimensions)
+        Self::of_metric(&alarm.metric())
+    }
+
+    pub(super) fn of_metric(metric: &Metric) -> Self {
+        let [namespace, name] =
+            [&metric.namespace, &metric.metric_name].map(|it| it.as_deref().unwrap_or_default());
+        Self::new(namespace, name, &metric.dimensions)
+    }
+
+    pub fn namespace(&self) -> &str {
+        &self.0
     }
 
     pub fn name(&self) -> &str {
@@ -73,11 +83,63 @@ impl MetricId {
 
 pub(crate) fn parse_statistic(name: Option<&str>) -> Result<Statistic, Exception> {
     name.and_then(Statistic::parse).ok_or_else(|| {
-        invalid(format!(
-            "The statistic {} is not supported. Use SampleCount, Average, Sum, Minimum or Maximum.",
-            json!(name)
-        ))
-    })
+invalid(format!("The statistic {} is not supported. Use SampleCount, Average, Sum, Minimum or Maximum, or a percentile such as p95 where extended statistics are allowed.", json!(name)))
+})
+}
+
+/// One of CloudWatch's five statistics, or a percentile.
+#[derive(Clone, Copy)]
+pub enum Stat {
+    Standard(Statistic),
+    Percentile(f64),
+}
+
+impl Stat {
+    pub fn parse(name: &str) -> Result<Self, Exception> {
+        let percent = name.strip_prefix(['p', 'P']).and_then(|it| it.parse().ok());
+        match percent.filter(|it| (0.0..=100.0).contains(it)) {
+            Some(percent) => Ok(Self::Percentile(percent)),
+            None => parse_statistic(Some(name)).map(Self::Standard),
+        }
+    }
+
+    /// Rejects a percentile of a metric that Quorate publishes without its distribution.
+    pub(super) fn check_for(self, id: &MetricId) -> Result<Self, Exception> {
+        let is_builtin = id.0.starts_with(BUILTIN_PREFIX) || id.0 == INSIGHTS;
+        if matches!(self, Self::Percentile(_))
+            && is_builtin
+            && super::is_published(&id.0, &id.1)
+            && id.1 != "TargetResponseTime"
+        {
+            return Err(invalid(format!(
+                "{} has no percentiles. Only TargetResponseTime and custom metrics have them. Use Maximum or Average.",
+                id.1
+            )));
+        }
+        Ok(self)
+    }
+
+    pub(super) fn counts(self) -> bool {
+        matches!(
+            self,
+            Self::Standard(Statistic::Sum | Statistic::SampleCount)
+        )
+    }
+
+    /// `None` for a percentile of samples whose distribution is unknown.
+    pub(super) fn of(self, bucket: &Bucket) -> Option<f64> {
+        match self {
+            Self::Standard(statistic) => Some(value(statistic, bucket)),
+            Self::Percentile(percent) if bucket.min >= bucket.max || percent == 0.0 => {
+                Some(bucket.min)
+            }
+            Self::Percentile(percent) => Some(
+                distribution::percentile(&bucket.bins, percent)?
+                    .min(bucket.max)
+                    .max(bucket.min),
+            ),
+        }
+    }
 }
 
 pub fn value(statistic: Statistic, bucket: &Bucket) -> f64 {
@@ -98,12 +160,29 @@ pub(crate) fn sample(time_s: i64, value: f64, count: f64) -> Bucket {
         sum: value * count,
         min: value,
         max: value,
+        bins: Vec::new(),
+    }
+}
+
+/// Like [`sample`], for a metric that has percentiles.
+pub(crate) fn binned_sample(time_s: i64, value: f64, count: f64) -> Bucket {
+    Bucket {
+        bins: Vec::from_iter(distribution::bin(value, count)),
+        ..sample(time_s, value, count)
     }
 }
 
 pub(super) fn combine(into: &mut Bucket, other: &Bucket) {
     (into.count, into.sum) = (into.count + other.count, into.sum + other.sum);
     (into.min, into.max) = (into.min.min(other.min), into.max.max(other.max));
+    if into.bins.is_empty() || other.bins.is_empty() {
+        into.bins = Vec::new();
+    } else {
+        other
+            .bins
+            .iter()
+            .for_each(|bin| distribution::add(&mut into.bins, *bin));
+    }
 }
 
 /// The finest tier that divides `period_s` and goes back `age_s`, or else the one that goes back furthest.
@@ -133,6 +212,8 @@ pub struct Samples {
     /// Whether the metric is a gauge. Quorate samples a gauge every few seconds, and AWS once a minute.
     is_level: bool,
     resolution_s: i64,
+    /// The samples of the metrics that a search has found, by key.
+    pub(super) matches: BTreeMap<String, Self>,
 }
 
 impl Samples {
@@ -141,27 +222,35 @@ impl Samples {
     pub fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
         let mut merged: Vec<Self> = (0..count).map(|_| Self::default()).collect();
         for reply in replies {
-            for (samples, series) in merged
-                .iter_mut()
-                .zip(reply.series)
-                .filter(|(_, series)| !series.buckets.is_empty())
-            {
-                samples.unit = series.unit;
-                samples.resolution_s = i64::from(series.resolution_s).max(TIERS[0].0);
-                let is_in = |namespace| series.key.starts_with(&MetricId::key_prefix(namespace));
-                samples.is_level = is_in("AWS/ECS")
-                    || is_in(INSIGHTS)
-                    || is_in(BUILTIN_PREFIX) && series.key.contains("HealthyHostCount\",");
-                for bucket in series.buckets {
-                    samples
-                        .buckets
-                        .entry(bucket.time_s)
-                        .and_modify(|known| keep_fuller(known, &bucket))
-                        .or_insert(bucket);
-                }
+            for (samples, series) in merged.iter_mut().zip(reply.series) {
+                samples.add(series);
             }
         }
         merged
+    }
+
+    fn add(&mut self, series: Series) {
+        for found in series.matches {
+            self.matches
+                .entry(found.key.clone())
+                .or_default()
+                .add(found);
+        }
+        if series.buckets.is_empty() {
+            return;
+        }
+        self.unit = series.unit;
+        self.resolution_s = i64::from(series.resolution_s).max(TIERS[0].0);
+        let is_in = |namespace| series.key.starts_with(&MetricId::key_prefix(namespace));
+        self.is_level = is_in("AWS/ECS")
+            || is_in(INSIGHTS)
+            || is_in(BUILTIN_PREFIX) && series.key.contains("HealthyHostCount\",");
+        for bucket in series.buckets {
+            self.buckets
+                .entry(bucket.time_s)
+                .and_modify(|known| keep_fuller(known, &bucket))
+                .or_insert(bucket);
+        }
     }
 
     /// One bucket for each period after `start_s` that has samples, oldest first. Empty if `unit` differs from the metric's unit.
@@ -175,7 +264,10 @@ impl Samples {
             let time_s = bucket.time_s - (bucket.time_s - start_s).rem_euclid(period_s);
             match periods.last_mut().filter(|last| last.time_s == time_s) {
                 Some(last) => combine(last, bucket),
-                None => periods.push(Bucket { time_s, ..*bucket }),
+                None => periods.push(Bucket {
+                    time_s,
+                    ..bucket.clone()
+                }),
             }
         }
         for one in periods.iter_mut().filter(|_| self.is_level) {
@@ -203,6 +295,6 @@ impl Samples {
 
 pub(super) fn keep_fuller(known: &mut Bucket, other: &Bucket) {
     if other.count > known.count {
-        *known = *other;
+        known.clone_from(other);
     }
 }

@@ -1,19 +1,20 @@
-//! PutMetricData, GetMetricData, GetMetricStatistics and ListMetrics.
+//! PutMetricData, GetMetricStatistics and ListMetrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
+use quorate_proto::distribution;
 use quorate_proto::monitoring::node_request::Kind as Ask;
 use quorate_proto::monitoring::{Bucket, Series, SeriesQuery, SeriesRange};
 use quorate_resources::Empty;
 use quorate_resources::cloudwatch::Statistic;
 use quorate_services_base::context::Context;
 use quorate_services_base::monitoring::Monitoring;
-use quorate_services_base::records::refuse_members;
 use quorate_services_base::request::{Given as _, error};
 
-use super::metric::{self, BUILTIN_PREFIX, MetricId, Samples, TIERS, invalid};
+use super::math::Window;
+use super::metric::{self, BUILTIN_PREFIX, MetricId, Samples, Stat, TIERS, invalid};
 use super::types::*;
 
 /// CloudWatch's limits.
@@ -21,8 +22,7 @@ const DATA_MAX: usize = 1000;
 const VALUES_MAX: usize = 150;
 const VALUE_MAX: f64 = 1.174271e108;
 const FUTURE_S_MAX: i64 = 2 * 3600;
-const QUERIES_MAX: usize = 500;
-const DATAPOINTS_MAX: i64 = 100_800;
+
 const STATISTICS_POINTS_MAX: i64 = 1440;
 const RECENT_S: i64 = 3 * 3600;
 /// The maximum total size of a metric's namespace, name and dimensions.
@@ -97,20 +97,25 @@ fn bucket_of(datum: &MetricDatum, now_s: i64) -> Result<Bucket, Exception> {
         )));
     }
     let parts: Vec<Bucket> = match (datum.value, &datum.statistic_values, values) {
-        (Some(value), None, []) => vec![metric::sample(time_s, value, 1.0)],
+        (Some(value), None, []) => vec![metric::binned_sample(time_s, value, 1.0)],
         (None, Some(set), []) => vec![Bucket {
             time_s,
             count: set.sample_count,
             sum: set.sum,
             min: set.minimum,
             max: set.maximum,
+            // The values of a set are known only if they are all equal.
+            bins: Vec::from_iter(
+                distribution::bin(set.minimum, set.sample_count)
+                    .filter(|_| set.minimum >= set.maximum),
+            ),
         }],
         (None, None, [_, ..]) => {
             let counted = values
                 .iter()
                 .zip(counts.iter().chain(std::iter::repeat(&1.0)));
             counted
-                .map(|(value, count)| metric::sample(time_s, *value, *count))
+                .map(|(value, count)| metric::binned_sample(time_s, *value, *count))
                 .collect()
         }
         _ => {
@@ -131,43 +136,40 @@ fn bucket_of(datum: &MetricDatum, now_s: i64) -> Result<Bucket, Exception> {
             "Values must be within {VALUE_MAX:e}, counts greater than 0, and Minimum no greater than Maximum."
         )));
     }
-    let mut bucket = parts[0];
+    let mut bucket = parts[0].clone();
     parts[1..]
         .iter()
         .for_each(|part| metric::combine(&mut bucket, part));
     Ok(bucket)
 }
 
-/// The time range and resolution to read for one metric.
-fn range(
-    cx: &Context<'_>,
-    times: [f64; 2],
-    id: &MetricId,
-    period_s: i64,
-) -> Result<(SeriesRange, i64), Exception> {
+/// A request's `StartTime` and `EndTime`, in seconds.
+pub(super) fn time_range(times: [f64; 2]) -> Result<[i64; 2], Exception> {
     let [start_s, end_s] = times.map(seconds);
     if start_s >= end_s {
         return Err(invalid(
             "The parameter StartTime must be less than parameter EndTime.",
         ));
     }
-    let period_s = metric::check_period(period_s)?;
-    // As in CloudWatch, the start is rounded down to a minute, or to a shorter period.
-    let start_s = start_s - start_s % period_s.min(60);
-    let (resolution_s, _) =
-        metric::tier(period_s, now_s(cx) - start_s).expect("10 divides every period");
-    Ok((
-        SeriesRange {
-            key: id.key(),
-            resolution_s: resolution_s as u32,
-            start_s: start_s - start_s % resolution_s,
-            end_s,
-        },
-        period_s,
-    ))
+    Ok([start_s, end_s])
 }
 
-async fn read(nodes: &dyn Monitoring, ranges: Vec<SeriesRange>) -> Vec<Samples> {
+/// The window for a valid period. It leaves out the periods for which no sample can exist.
+pub(super) fn window(cx: &Context<'_>, [start_s, end_s]: [i64; 2], period_s: i64) -> Window {
+    // As in CloudWatch, the start is rounded down to a minute, or to a shorter period.
+    let start_s = start_s - start_s % period_s.min(60);
+    let (resolution_s, kept_s) =
+        metric::tier(period_s, now_s(cx) - start_s).expect("10 divides every period");
+    let start_s = start_s - start_s % resolution_s;
+    let forgotten_s = (now_s(cx) - kept_s - 2 * resolution_s - start_s).max(0);
+    Window {
+        start_s: start_s + forgotten_s - forgotten_s % period_s,
+        end_s: end_s.min(now_s(cx) + FUTURE_S_MAX + 1),
+        resolution_s,
+    }
+}
+
+pub(super) async fn read(nodes: &dyn Monitoring, ranges: Vec<SeriesRange>) -> Vec<Samples> {
     let count = ranges.len();
     Samples::merge(
         nodes
@@ -191,28 +193,41 @@ pub(super) async fn get_statistics(
         &request.metric_name,
         &request.dimensions,
     );
-    let (range, period_s) = range(
-        cx,
-        [request.start_time, request.end_time],
-        &id,
-        request.period,
-    )?;
+    let times = time_range([request.start_time, request.end_time])?;
+    let period_s = metric::check_period(request.period)?;
+    let percentiles = request
+        .extended_statistics
+        .iter()
+        .map(|name| Ok((name, Stat::parse(name)?.check_for(&id)?)));
+    let percentiles = percentiles.collect::<Result<Vec<_>, Exception>>()?;
     let statistics = request
         .statistics
         .iter()
         .map(|name| metric::parse_statistic(Some(name)))
         .collect::<Result<Vec<_>, _>>()?;
-    if statistics.is_empty() {
+    if statistics.is_empty() && percentiles.is_empty() {
         return Err(combination(
             "At least one of the parameters Statistics and ExtendedStatistics must be specified.",
         ));
     }
-    let (start_s, count) = (range.start_s, (range.end_s - range.start_s) / period_s);
+    let count = (times[1] - times[0]) / period_s;
     if count > STATISTICS_POINTS_MAX {
         return Err(combination(format!(
             "You have requested up to {count} datapoints, which exceeds the limit of 1,440. You may reduce the datapoints requested by increasing Period, or decreasing the time range."
         )));
     }
+    let Window {
+        start_s,
+        end_s,
+        resolution_s,
+    } = window(cx, times, period_s);
+    let range = SeriesRange {
+        key: id.key(),
+        resolution_s: resolution_s as u32,
+        start_s,
+        end_s,
+        search: String::new(),
+    };
     let samples = read(nodes, vec![range]).await.remove(0);
     let render = |bucket: &Bucket| {
         let value = |statistic| {
@@ -228,6 +243,12 @@ pub(super) async fn get_statistics(
             sum: value(Statistic::Sum),
             minimum: value(Statistic::Minimum),
             maximum: value(Statistic::Maximum),
+            extended_statistics: (!percentiles.is_empty()).then(|| {
+                percentiles
+                    .iter()
+                    .filter_map(|(name, stat)| Some(((*name).clone(), stat.of(bucket)?)))
+                    .collect()
+            }),
         }
     };
     let periods = samples.periods(start_s, period_s, request.unit.as_deref());
@@ -235,123 +256,6 @@ pub(super) async fn get_statistics(
         label: id.1,
         datapoints: periods.iter().map(render).collect(),
     })
-}
-
-/// Handles GetMetricData. The pagination token is the number of datapoints on the earlier pages.
-pub(super) async fn get_data(
-    cx: &Context<'_>,
-    nodes: &dyn Monitoring,
-    request: GetMetricDataInput,
-) -> Result<GetMetricDataOutput, Exception> {
-    let queries = &request.metric_data_queries;
-    check_query_ids(queries)?;
-    let page = requested_page(&request)?;
-    let _no_label_has_a_time = request.label_options.map(|it| it.timezone);
-    let is_ascending = request.scan_by.given() == Some("TimestampAscending");
-    let (mut ranges, mut plans, absent) = (Vec::new(), Vec::new(), MetricStat::default());
-    for query in queries {
-        let stat = query.metric_stat.as_ref().unwrap_or(&absent);
-        refuse_unsupported(cx, query, stat)?;
-        let id = MetricId::new(
-            stat.metric.namespace.or_empty(),
-            stat.metric.metric_name.or_empty(),
-            &stat.metric.dimensions,
-        );
-        let (range, period_s) =
-            range(cx, [request.start_time, request.end_time], &id, stat.period)?;
-        plans.push((
-            (query, stat),
-            metric::parse_statistic(Some(&stat.stat))?,
-            range.start_s,
-            period_s,
-        ));
-        ranges.push(range);
-    }
-    let (mut results, mut seen) = (Vec::new(), 0);
-    for (((query, stat), statistic, start_s, period_s), samples) in plans
-        .into_iter()
-        .zip(read(nodes, ranges).await)
-        .filter(|(((query, _), ..), _)| query.return_data != Some(false))
-    {
-        let mut periods = samples.periods(start_s, period_s, stat.unit.as_deref());
-        if !is_ascending {
-            periods.reverse();
-        }
-        let shown: Vec<&Bucket> = (seen..)
-            .zip(&periods)
-            .filter(|(place, _)| page.contains(place))
-            .map(|(_, bucket)| bucket)
-            .collect();
-        seen += periods.len();
-        results.push(MetricDataResult {
-            id: query.id.clone(),
-            label: query
-                .label
-                .clone()
-                .or_else(|| stat.metric.metric_name.clone()),
-            timestamps: shown.iter().map(|bucket| bucket.time_s as f64).collect(),
-            values: shown
-                .iter()
-                .map(|bucket| metric::value(statistic, bucket))
-                .collect(),
-            status_code: if seen > page.end {
-                "PartialData"
-            } else {
-                "Complete"
-            }
-            .to_owned(),
-        });
-    }
-    Ok(GetMetricDataOutput {
-        metric_data_results: results,
-        messages: Vec::new(),
-        next_token: (seen > page.end).then(|| page.end.to_string()),
-    })
-}
-
-fn check_query_ids(queries: &[MetricDataQuery]) -> Result<(), Exception> {
-    let ids: BTreeSet<&str> = queries.iter().map(|query| query.id.as_str()).collect();
-    if !(1..=QUERIES_MAX).contains(&queries.len()) || ids.len() < queries.len() {
-        return Err(invalid(format!(
-            "MetricDataQueries must have between 1 and {QUERIES_MAX} members, each with an Id of its own."
-        )));
-    }
-    Ok(())
-}
-
-/// The positions of the page's datapoints, counted across all queries.
-fn requested_page(request: &GetMetricDataInput) -> Result<std::ops::Range<usize>, Exception> {
-    let skipped: usize = request
-        .next_token
-        .given()
-        .map_or(Ok(0), str::parse)
-        .map_err(|_| error("InvalidNextToken", "The NextToken is invalid."))?;
-    let size = request
-        .max_datapoints
-        .unwrap_or(DATAPOINTS_MAX)
-        .clamp(1, DATAPOINTS_MAX) as usize;
-    Ok(skipped..skipped.saturating_add(size))
-}
-
-fn refuse_unsupported(
-    cx: &Context<'_>,
-    query: &MetricDataQuery,
-    stat: &MetricStat,
-) -> Result<(), Exception> {
-    refuse_members(&[
-        ("Expression (metric math)", query.expression.is_some()),
-        (
-            "AccountId",
-            query
-                .account_id
-                .as_ref()
-                .is_some_and(|id| *id != cx.arn_scope.account),
-        ),
-        (
-            "A Period that differs from that of MetricStat",
-            query.period.is_some_and(|period| period != stat.period),
-        ),
-    ])
 }
 
 pub(super) async fn list(

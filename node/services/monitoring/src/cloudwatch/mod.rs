@@ -4,7 +4,9 @@ pub mod alarm_changes;
 pub mod alarms;
 mod builtin;
 pub mod dashboards;
+pub mod math;
 pub mod metric;
+mod metric_data;
 mod metrics;
 mod series;
 mod types;
@@ -32,7 +34,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     needs: alarms::needs,
     operations: &[
         operation!(NAME, monitor, "PutMetricData", "*", metrics::put),
-        operation!(NAME, monitor, "GetMetricData", "*", metrics::get_data),
+        operation!(NAME, monitor, "GetMetricData", "*", metric_data::get),
         operation!(NAME, monitor, "GetMetricStatistics", "*", metrics::get_statistics),
         operation!(NAME, monitor_list, "ListMetrics", "*", metrics::list),
         operation!(NAME, write, "PutMetricAlarm", "alarm:{AlarmName}", alarms::put).since(SINCE),

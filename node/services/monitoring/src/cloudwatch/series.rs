@@ -6,21 +6,30 @@ use std::ops::Bound;
 use quorate_aws::exception::Exception;
 use quorate_proto::monitoring::{Bucket, Series, SeriesQuery, SeriesRange};
 
+use super::math::search::Search;
 use super::metric::{self, BUILTIN_PREFIX, MetricId, TIERS};
 
-/// The maximum number of custom series. A series takes up to 23 KB.
+/// The maximum number of custom series. A series takes up to 36 KB without its bins.
 const CUSTOM_MAX: usize = 2_000;
 /// The maximum number of series in total. Only this limit applies to series from other nodes, which may have accepted custom
 /// series concurrently.
 const SERIES_MAX: usize = 12_000;
 /// Buckets are allocated this many at a time.
 const GROWTH: usize = 16;
+/// The most bins of all distributions, which take 8 bytes each. Beyond this, new samples get no percentiles.
+const BINS_MAX: usize = 8 << 20;
+/// CloudWatch's limit on the metrics that a search returns.
+const MATCHES_MAX: usize = 500;
+/// Buckets are kept this much longer than promised, because a reader's window ends a little in the past.
+const KEPT_LONGER_S: i64 = 10;
 
 #[derive(Default)]
 struct Stored {
     unit: String,
     /// The buckets for each of the [`TIERS`], in time order.
     tiers: [VecDeque<Bucket>; 3],
+    /// The number of bins in all buckets.
+    bins: usize,
 }
 
 impl Stored {
@@ -37,12 +46,23 @@ impl Stored {
         }
         let time_s = bucket.time_s - bucket.time_s.rem_euclid(resolution_s);
         match buckets.binary_search_by_key(&time_s, |one| one.time_s) {
-            Ok(place) => merge(&mut buckets[place], bucket),
+            Ok(place) => {
+                self.bins -= buckets[place].bins.len();
+                merge(&mut buckets[place], bucket);
+                self.bins += buckets[place].bins.len();
+            }
             Err(place) => {
                 if buckets.len() == buckets.capacity() {
                     buckets.reserve_exact(GROWTH);
                 }
-                buckets.insert(place, Bucket { time_s, ..*bucket });
+                self.bins += bucket.bins.len();
+                buckets.insert(
+                    place,
+                    Bucket {
+                        time_s,
+                        ..bucket.clone()
+                    },
+                );
             }
         }
     }
@@ -57,7 +77,8 @@ impl Stored {
             key: key.to_owned(),
             unit: self.unit.clone(),
             resolution_s: resolution_s as u32,
-            buckets: buckets.into_iter().copied().collect(),
+            buckets: buckets.into_iter().cloned().collect(),
+            matches: Vec::new(),
         }
     }
 }
@@ -66,6 +87,8 @@ impl Stored {
 #[derive(Default)]
 pub struct SeriesStore {
     series: BTreeMap<String, Stored>,
+    /// Whether there were too many bins when old buckets were last dropped.
+    is_out_of_bins: bool,
 }
 
 fn tier_of(resolution_s: u32) -> Option<usize> {
@@ -147,20 +170,19 @@ impl SeriesStore {
 
     /// Adds samples. Returns the number of series that did not fit.
     pub fn add(&mut self, points: &[Series], now_s: i64) -> usize {
-        let add = |series: &&Series| {
-            let stored = self.entry(series);
-            stored
-                .map(|stored| {
-                    (0..TIERS.len()).for_each(|tier| {
-                        series
-                            .buckets
-                            .iter()
-                            .for_each(|bucket| stored.insert(tier, bucket, now_s, metric::combine));
-                    });
-                })
-                .is_none()
-        };
-        points.iter().filter(add).count()
+        let (mut dropped, is_out_of_bins) = (0, self.is_out_of_bins);
+        for series in points {
+            let Some(stored) = self.entry(series) else {
+                dropped += 1;
+                continue;
+            };
+            for mut bucket in series.buckets.iter().cloned() {
+                bucket.bins.retain(|_| !is_out_of_bins);
+                (0..TIERS.len())
+                    .for_each(|tier| stored.insert(tier, &bucket, now_s, metric::combine));
+            }
+        }
+        dropped
     }
 
     /// Takes from another node's series the buckets that are missing or have fewer samples here.
@@ -179,13 +201,16 @@ impl SeriesStore {
     pub fn expire(&mut self, now_s: i64) {
         self.series.retain(|_, stored| {
             for (buckets, (resolution_s, kept_s)) in stored.tiers.iter_mut().zip(TIERS) {
-                while buckets
-                    .pop_front_if(|oldest| oldest.time_s + resolution_s < now_s - kept_s)
-                    .is_some()
-                {}
+                let is_old = |oldest: &mut Bucket| {
+                    oldest.time_s + resolution_s + KEPT_LONGER_S < now_s - kept_s
+                };
+                while let Some(old) = buckets.pop_front_if(is_old) {
+                    stored.bins -= old.bins.len();
+                }
             }
             stored.tiers.iter().any(|buckets| !buckets.is_empty())
         });
+        self.is_out_of_bins = self.series.values().map(|it| it.bins).sum::<usize>() > BINS_MAX;
     }
 
     /// Answers a query. For a query of ranges, returns one series per range, in the same order.
@@ -195,7 +220,10 @@ impl SeriesStore {
             return query
                 .ranges
                 .iter()
-                .map(|range| self.range(range).unwrap_or_default())
+                .map(|range| {
+                    self.range(&range.key, range)
+                        .unwrap_or_else(|| self.search(range))
+                })
                 .collect();
         }
         let first = Bound::Excluded(query.after.as_str().max(&query.prefix));
@@ -222,11 +250,36 @@ impl SeriesStore {
             .collect()
     }
 
-    fn range(&self, range: &SeriesRange) -> Option<Series> {
-        let stored = self.series.get(&range.key)?;
+    /// The series that the range's search finds, if it has one.
+    fn search(&self, range: &SeriesRange) -> Series {
+        let Some(search) = Search::parse(&range.search)
+            .ok()
+            .filter(|_| !range.search.is_empty())
+        else {
+            return Series::default();
+        };
+        let prefix = search.key_prefix();
+        let keys = self
+            .series
+            .range(prefix.clone()..)
+            .map(|it| it.0)
+            .take_while(|key| key.starts_with(&prefix));
+        let found =
+            keys.filter(|key| serde_json::from_str(key).is_ok_and(|id| search.matches(&id)));
+        Series {
+            matches: found
+                .take(MATCHES_MAX)
+                .filter_map(|key| self.range(key, range))
+                .collect(),
+            ..Series::default()
+        }
+    }
+
+    fn range(&self, key: &str, range: &SeriesRange) -> Option<Series> {
+        let stored = self.series.get(key)?;
         let buckets = stored.tiers[tier_of(range.resolution_s)?].iter();
         Some(stored.series(
-            &range.key,
+            key,
             range.resolution_s.into(),
             buckets.filter(|bucket| (range.start_s..range.end_s).contains(&bucket.time_s)),
         ))
@@ -254,7 +307,7 @@ mod tests {
         }
         assert_eq!(
             store.series["a"].tiers.each_ref().map(VecDeque::len),
-            [92, 181, 289]
+            [93, 182, 289]
         );
         store.expire(200_000 + 87_000);
         assert_eq!(store.count(), 0);

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-#[derive(Default, Serialize)]
+#[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Datapoint {
     pub(super) average: Option<f64>,
+    pub(super) extended_statistics: Option<std::collections::BTreeMap<String, f64>>,
     pub(super) maximum: Option<f64>,
     pub(super) minimum: Option<f64>,
     pub(super) sample_count: Option<f64>,
@@ -56,6 +57,7 @@ pub(super) struct DescribeAlarmHistoryOutput {
 pub(super) struct DescribeAlarmsForMetricInput {
     #[serde(default)]
     pub(super) dimensions: Vec<quorate_resources::cloudwatch::Dimension>,
+    pub(super) extended_statistic: Option<String>,
     #[serde(default)]
     pub(super) metric_name: String,
     #[serde(default)]
@@ -114,7 +116,7 @@ pub(super) struct GetMetricDataInput {
     pub(super) label_options: Option<LabelOptions>,
     pub(super) max_datapoints: Option<i64>,
     #[serde(default)]
-    pub(super) metric_data_queries: Vec<MetricDataQuery>,
+    pub(super) metric_data_queries: Vec<quorate_resources::cloudwatch::MetricQuery>,
     pub(super) next_token: Option<String>,
     pub(super) scan_by: Option<String>,
     #[serde(default)]
@@ -136,6 +138,8 @@ pub(super) struct GetMetricStatisticsInput {
     pub(super) dimensions: Vec<quorate_resources::cloudwatch::Dimension>,
     #[serde(default)]
     pub(super) end_time: f64,
+    #[serde(default)]
+    pub(super) extended_statistics: Vec<String>,
     #[serde(default)]
     pub(super) metric_name: String,
     #[serde(default)]
@@ -189,30 +193,8 @@ pub(super) struct ListMetricsInput {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ListMetricsOutput {
-    pub(super) metrics: Vec<Metric>,
+    pub(super) metrics: Vec<quorate_resources::cloudwatch::Metric>,
     pub(super) next_token: Option<String>,
-}
-
-#[derive(Default, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Metric {
-    #[serde(default)]
-    pub(super) dimensions: Vec<quorate_resources::cloudwatch::Dimension>,
-    pub(super) metric_name: Option<String>,
-    pub(super) namespace: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct MetricDataQuery {
-    pub(super) account_id: Option<String>,
-    pub(super) expression: Option<String>,
-    #[serde(default)]
-    pub(super) id: String,
-    pub(super) label: Option<String>,
-    pub(super) metric_stat: Option<MetricStat>,
-    pub(super) period: Option<i64>,
-    pub(super) return_data: Option<bool>,
 }
 
 #[derive(Serialize)]
@@ -240,18 +222,6 @@ pub(super) struct MetricDatum {
     pub(super) value: Option<f64>,
     #[serde(default)]
     pub(super) values: Vec<f64>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct MetricStat {
-    #[serde(default)]
-    pub(super) metric: Metric,
-    #[serde(default)]
-    pub(super) period: i64,
-    #[serde(default)]
-    pub(super) stat: String,
-    pub(super) unit: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -286,9 +256,12 @@ pub(super) struct PutMetricAlarmInput {
     pub(super) dimensions: Vec<quorate_resources::cloudwatch::Dimension>,
     pub(super) evaluate_low_sample_count_percentile: Option<String>,
     pub(super) evaluation_periods: Option<i64>,
+    pub(super) extended_statistic: Option<String>,
     #[serde(default)]
     pub(super) insufficient_data_actions: Vec<String>,
     pub(super) metric_name: Option<String>,
+    #[serde(default)]
+    pub(super) metrics: Vec<quorate_resources::cloudwatch::MetricQuery>,
     pub(super) namespace: Option<String>,
     #[serde(rename = "OKActions")]
     #[serde(default)]

@@ -107,8 +107,8 @@ impl Transformation {
         Some(Series {
             key: MetricId::new(&self.metric_namespace, &self.metric_name, &dimensions).key(),
             unit: self.unit.given().unwrap_or("None").to_owned(),
-            resolution_s: 0,
-            buckets: vec![metric::sample(time_s, value, 1.0)],
+            buckets: vec![metric::binned_sample(time_s, value, 1.0)],
+            ..Series::default()
         })
     }
 }

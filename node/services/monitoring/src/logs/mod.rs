@@ -4,6 +4,7 @@ mod destination;
 mod events;
 mod groups;
 pub mod metric_filters;
+pub mod resource_policies;
 pub mod rows;
 mod scan;
 mod streams;
@@ -54,5 +55,8 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "DeleteMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::delete).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, list, "DescribeMetricFilters", "log-group:{logGroupName}:log-stream:", metric_filters::describe),
         operation!(NAME, read, "TestMetricFilter", "*", metric_filters::test),
+        operation!(NAME, write, "PutResourcePolicy", "*", resource_policies::put).stored_only("The policy allows nothing. Only IAM policies decide who may write logs.").since(StateVersion::CLIENTS),
+        operation!(NAME, list, "DescribeResourcePolicies", "*", resource_policies::describe),
+        operation!(NAME, write, "DeleteResourcePolicy", "*", resource_policies::delete).since(StateVersion::CLIENTS),
     ],
 };

@@ -49,6 +49,12 @@ pub(super) struct DeleteMetricFilterRequest {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
+pub(super) struct DeleteResourcePolicyRequest {
+    pub(super) policy_name: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct DeleteRetentionPolicyRequest {
     #[serde(default)]
     pub(super) log_group_name: String,
@@ -103,6 +109,12 @@ pub(super) struct DescribeMetricFiltersRequest {
 pub(super) struct DescribeMetricFiltersResponse {
     pub(super) metric_filters: Vec<super::metric_filters::MetricFilter>,
     pub(super) next_token: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DescribeResourcePoliciesRequest {
+    pub(super) policy_scope: Option<String>,
 }
 
 #[derive(Default, Deserialize)]

@@ -56,8 +56,10 @@ fn set(recipient: &mut Recipient, name: &str, given: &str) -> Result<(), Excepti
             Pattern::parse_new(policy)
                 .map_err(|why| invalid(format_args!("FilterPolicy: {}", why.message())))?;
         }
-        ("DeliveryPolicy", policy) => check_json("InvalidParameterException", name, policy)?,
-        ("RedrivePolicy" | "ReplayPolicy" | "SubscriptionRoleArn", _) => {
+        ("DeliveryPolicy" | "RedrivePolicy", policy) => {
+            check_json("InvalidParameterException", name, policy)?;
+        }
+        ("ReplayPolicy" | "SubscriptionRoleArn", _) => {
             return Err(Exception::unsupported(name));
         }
         _ => {

@@ -99,7 +99,13 @@ impl TopicRecord for Record<Topic> {
     }
 
     fn policy(&self, cx: &Context<'_>) -> Option<Policy> {
-        Policy::parse(&self.policy_text(cx), PolicyKind::Resource).ok()
+        let aliases =
+            quorate_services_base::account_aliases::AccountAliases::of(cx.state, cx.arn_scope);
+        Policy::parse(
+            &aliases.resolve_policy(&self.policy_text(cx)),
+            PolicyKind::Resource,
+        )
+        .ok()
     }
 }
 

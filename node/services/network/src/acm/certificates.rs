@@ -133,13 +133,6 @@ pub(super) fn request(
             "The key algorithm {other} for a requested certificate"
         )));
     }
-    if request
-        .options
-        .as_ref()
-        .is_some_and(|it| it.export.or_empty() == "ENABLED")
-    {
-        return Err(Exception::unsupported("Options.Export"));
-    }
     record.data.key_algorithm = request
         .key_algorithm
         .filter(|given| given != PrivateKey::ALGORITHMS[0]);

@@ -22,9 +22,10 @@ pub(super) fn create(
 ) -> Result<CreateFlowLogsResult, Exception> {
     check_list("ResourceIds", &request.resource_ids, IDS_MAX)?;
     let kind = match request.resource_type.as_str() {
-        "VPC" => VPC.of,
-        "Subnet" => SUBNET.of,
-        other => return Err(Exception::unsupported(&format!("ResourceType {other}"))),
+        "VPC" => Some(VPC.of),
+        "Subnet" => Some(SUBNET.of),
+        // Resources of the other types have no rows.
+        _ => None,
     };
     let (token, mut flow_log_ids) = (
         request
@@ -34,7 +35,14 @@ pub(super) fn create(
         Vec::new(),
     );
     for id in &request.resource_ids {
-        let resource_id = kind.get(cx, id)?.key.id;
+        kind.map(|it| it.get(cx, id)).transpose()?;
+        if kind.is_none() && !["eni-", "tgw-", "nat-"].iter().any(|it| id.starts_with(it)) {
+            return Err(Exception::invalid_parameter(format!(
+                "{id} is not of the ResourceType {}.",
+                request.resource_type
+            )));
+        }
+        let resource_id = id.clone();
         let new = |flow_log_id| FlowLog {
             flow_log_id,
             resource_id,

@@ -136,19 +136,22 @@ pub(super) fn create_nat(
     request: CreateNatGatewayRequest,
     changes: &mut Changes,
 ) -> Result<CreateNatGatewayResult, Exception> {
-    let (connectivity, is_regional) = (
-        request.connectivity_type.given().unwrap_or("public"),
-        request.availability_mode.given() == Some("regional"),
-    );
+    let connectivity = request.connectivity_type.given().unwrap_or("public");
+    let is_regional = request.availability_mode.given() == Some("regional");
     let is_public = connectivity == "public";
+    let has_unused_address = !is_public && request.allocation_id.given().is_some();
     refuse_members(&[
         ("AvailabilityMode regional", is_regional),
-        (
-            "AllocationId",
-            !is_public && request.allocation_id.given().is_some(),
-        ),
+        ("AllocationId", has_unused_address),
     ])?;
     let subnet = SUBNET.named(cx, &request.subnet_id)?;
+    let private_ip = request
+        .private_ip_address
+        .given()
+        .map(str::parse)
+        .transpose();
+    let private_ip = private_ip
+        .map_err(|_| Exception::invalid_parameter("PrivateIpAddress must be an IPv4 address."))?;
     let address = is_public
         .then(|| ADDRESS.named(cx, &request.allocation_id))
         .transpose()?;
@@ -176,6 +179,7 @@ pub(super) fn create_nat(
         nat_gateway_addresses: vec![NatAddress {
             allocation_id,
             public_ip,
+            private_ip,
             is_primary: true,
             status: "succeeded".to_owned(),
         }],

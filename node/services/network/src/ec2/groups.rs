@@ -9,7 +9,7 @@ use quorate_resources::Empty;
 use quorate_resources::ec2::{DEFAULT_GROUP, Peer, SecurityGroup, SecurityGroupRule, Vpc};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
-use quorate_services_base::request::{Given as _, error};
+use quorate_services_base::request::{Given, error};
 use quorate_services_base::tags::TagItem;
 use serde::Serialize;
 
@@ -218,12 +218,48 @@ fn permissions(rules: &[Record<SecurityGroupRule>], is_egress: bool) -> Vec<IpPe
     all
 }
 
+/// Finds a group by its id, or else by its name.
+pub(super) fn find(
+    cx: &Context<'_>,
+    id: &impl Given,
+    name: &impl Given,
+) -> Result<Group, Exception> {
+    let (None, Some(name)) = (id.given(), name.given()) else {
+        let group = GROUP.named(cx, id)?;
+        return match name.given().filter(|it| *it != group.data.group_name) {
+            Some(other) => Err(error(
+                "InvalidParameterCombination",
+                format!("The security group {} is not named '{other}'", group.id()),
+            )),
+            None => Ok(group),
+        };
+    };
+    with_name(cx, name)
+}
+
+/// As in EC2, a name refers to a group of the default VPC. Without such a group, it refers to the only group with that name.
+pub(super) fn with_name(cx: &Context<'_>, name: &str) -> Result<Group, Exception> {
+    let mut named = Vec::from_iter(GROUP.all(cx).filter(|it| it.data.group_name == name));
+    if named.len() > 1 {
+        named.retain(|it| {
+            VPC.get(cx, &it.data.vpc_id)
+                .is_ok_and(|vpc| vpc.data.is_default)
+        });
+    }
+    named.pop().ok_or_else(|| {
+        error(
+            GROUP.of.not_found,
+            format!("The security group '{name}' does not exist in the default VPC"),
+        )
+    })
+}
+
 pub(super) fn delete(
     cx: &Context<'_>,
     request: DeleteSecurityGroupRequest,
     changes: &mut Changes,
 ) -> Result<DeleteSecurityGroupResult, Exception> {
-    let group = GROUP.named(cx, &request.group_id)?;
+    let group = find(cx, &request.group_id, &request.group_name)?;
     if group.data.group_name == DEFAULT_GROUP {
         return Err(error(
             "CannotDelete",

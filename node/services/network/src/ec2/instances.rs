@@ -3,7 +3,7 @@
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::Paging;
-use quorate_core::placement::ZONE;
+
 use quorate_core::state::Instance;
 use quorate_services_base::context::Context;
 use quorate_services_base::machines::{ADDRESS, instances};
@@ -70,6 +70,7 @@ fn render(cx: &Context<'_>, instance: &Instance) -> types::Instance {
     let attribute = |name, default: &str| instance.attribute(name).unwrap_or(default).to_owned();
     types::Instance {
         instance_id: instance.id.to_string(),
+        image_id: attribute("ecs.ami-id", super::images::PLACEHOLDER),
         state: InstanceState {
             code,
             name: name.to_owned(),
@@ -78,7 +79,7 @@ fn render(cx: &Context<'_>, instance: &Instance) -> types::Instance {
         private_dns_name: instance.hostname.to_string(),
         private_ip_address: instance.attribute(ADDRESS).map(str::to_owned),
         placement: Placement {
-            availability_zone: attribute(ZONE, &cx.arn_scope.region),
+            availability_zone: quorate_services_base::instances::zone(cx.arn_scope, instance),
             tenancy: "host".to_owned(),
         },
         architecture: attribute("ecs.cpu-architecture", "x86_64"),

@@ -1,15 +1,20 @@
 //! Amazon EC2: VPCs and what belongs to them, security groups, and container instances as machines.
 
 mod acls;
+pub mod dhcp;
 mod endpoints;
 mod filter;
 mod flow_logs;
 mod gateways;
 mod groups;
+mod images;
 mod instances;
 mod interfaces;
 mod ipv6;
+pub mod key_pairs;
+pub mod launch_templates;
 mod needs;
+pub mod peering;
 pub mod prefix_lists;
 mod resource;
 mod routes;
@@ -32,6 +37,9 @@ const NOT_ROUTED: &str =
     "Routing is not affected. Tasks reach other networks through their machine.";
 const NOT_FILTERED: &str = "Network ACLs do not filter traffic. Use security groups instead.";
 const NOMINAL: &str = "Tasks get their addresses from their instance, not from this range. The range is used only to match tasks in security group rules.";
+/// What happens to a launch template or a launch configuration.
+pub const NOT_LAUNCHED: &str = "No machine is started from it, and its user data is never run. Only ECS_CLUSTER is read from the user data.";
+const NO_DHCP: &str = "Tasks keep the DNS of the cluster and of their machine.";
 const NO_IPV6: &str = "Tasks get no IPv6 address.";
 
 #[rustfmt::skip]
@@ -121,5 +129,23 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, list, "DescribeManagedPrefixLists", "*", prefix_lists::describe),
         operation!(NAME, list, "DescribePrefixLists", "*", prefix_lists::describe),
         operation!(NAME, list, "GetManagedPrefixListEntries", "prefix-list/{PrefixListId}", prefix_lists::entries),
+        operation!(NAME, list, "DescribeImages", "*", images::describe),
+        operation!(NAME, write, "CreateLaunchTemplate", "launch-template/*", launch_templates::create).serialized().stored_only(NOT_LAUNCHED).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "CreateLaunchTemplateVersion", "launch-template/{LaunchTemplateId}", launch_templates::create_version).stored_only(NOT_LAUNCHED).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "ModifyLaunchTemplate", "launch-template/{LaunchTemplateId}", launch_templates::modify).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "DeleteLaunchTemplate", "launch-template/{LaunchTemplateId}", launch_templates::delete).since(StateVersion::CLIENTS),
+        operation!(NAME, list, "DescribeLaunchTemplates", "*", launch_templates::describe),
+        operation!(NAME, list, "DescribeLaunchTemplateVersions", "*", launch_templates::describe_versions),
+        operation!(NAME, write, "ImportKeyPair", "key-pair/*", key_pairs::import).serialized().stored_only("The key is installed on no machine.").since(StateVersion::CLIENTS),
+        operation!(NAME, list, "DescribeKeyPairs", "*", key_pairs::describe),
+        operation!(NAME, write, "DeleteKeyPair", "key-pair/{KeyPairId}", key_pairs::delete).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "CreateDhcpOptions", "dhcp-options/*", dhcp::create).stored_only(NO_DHCP).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "AssociateDhcpOptions", "vpc/{VpcId}", dhcp::associate).also(&["dhcp-options/{DhcpOptionsId}"]).stored_only(NO_DHCP).since(StateVersion::CLIENTS),
+        operation!(NAME, list, "DescribeDhcpOptions", "*", dhcp::describe),
+        operation!(NAME, write, "DeleteDhcpOptions", "dhcp-options/{DhcpOptionsId}", dhcp::delete).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "CreateVpcPeeringConnection", "vpc/{VpcId}", peering::create).also(&["vpc-peering-connection/*"]).stored_only(NOT_ROUTED).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "AcceptVpcPeeringConnection", "vpc-peering-connection/{VpcPeeringConnectionId}", peering::accept).also(&["vpc/*"]).stored_only(NOT_ROUTED).since(StateVersion::CLIENTS),
+        operation!(NAME, list, "DescribeVpcPeeringConnections", "*", peering::describe),
+        operation!(NAME, write, "DeleteVpcPeeringConnection", "vpc-peering-connection/{VpcPeeringConnectionId}", peering::delete).since(StateVersion::CLIENTS),
     ],
 };

@@ -56,6 +56,9 @@ pub(super) fn to_choose_express_subnets(cx: &Context<'_>) -> Need {
 /// The resources that a member stands for, as its handler finds them.
 fn ids(cx: &Context<'_>, member: &str, input: &Map<String, Value>) -> Vec<String> {
     let given = values_at(input, member);
+    let by_name = |member: &str, find: &dyn Fn(&str) -> Option<String>| {
+        Vec::from_iter(values_at(input, member).iter().filter_map(|it| find(it)))
+    };
     match member {
         "SecurityGroupRules" => values_at(input, "SecurityGroupRules.SecurityGroupRuleId"),
         "AssociationId" if !given.iter().all(|id| id.starts_with("rtbassoc-")) => given
@@ -75,6 +78,23 @@ fn ids(cx: &Context<'_>, member: &str, input: &Map<String, Value>) -> Vec<String
                 .map(|table| table.key.id)
                 .collect()
         }
+        "GroupId" if given.iter().all(String::is_empty) => by_name("GroupName", &|it| {
+            Some(super::groups::with_name(cx, it).ok()?.key.id)
+        }),
+        "LaunchTemplateId" if given.iter().all(String::is_empty) => {
+            by_name("LaunchTemplateName", &|it| {
+                Some(
+                    super::launch_templates::find(cx, None, Some(it))
+                        .ok()?
+                        .key
+                        .id,
+                )
+            })
+        }
+        "KeyPairId" if given.iter().all(String::is_empty) => by_name("KeyName", &|it| {
+            Some(super::key_pairs::with_name(cx, it)?.key.id)
+        }),
+        "DhcpOptionsId" if given == ["default"] => Vec::new(),
         "VpcId" if given.is_empty() => VPC
             .all(cx)
             .filter(|vpc| vpc.data.is_default)
@@ -113,6 +133,15 @@ fn keys(cx: &Context<'_>, kind: Kind, id: String) -> Option<Vec<(&'static str, S
                 ("ec2:AllocationId", id),
                 ("ec2:Domain", domain),
                 ("ec2:PublicIpAddress", public_ip.to_string()),
+            ]
+        }
+        "dhcp-options" => vec![("ec2:DhcpOptionsID", id)],
+        "vpc-peering-connection" => vec![("ec2:VpcPeeringConnectionID", id)],
+        "key-pair" => {
+            let pair: super::key_pairs::KeyPair = table.read(&id)?;
+            vec![
+                ("ec2:KeyPairName", pair.key_name),
+                ("ec2:KeyPairType", pair.key_type),
             ]
         }
         "internet-gateway" => vec![("ec2:InternetGatewayID", id)],

@@ -99,8 +99,30 @@ pub(super) const FLOW_LOG: Ec2Type<FlowLog> = Ec2Type::new(("fl", "FlowLogId"), 
 pub(super) const PREFIX_LIST: Ec2Type<PrefixList> = Ec2Type::new(("pl", "PrefixListId"), "InvalidPrefixListID.NotFound",
         &[("prefix-list-id", "PrefixListId"), ("prefix-list-name", "PrefixListName"), ("owner-id", "OwnerId")]);
 
+#[rustfmt::skip]
+pub(super) const LAUNCH_TEMPLATE: Ec2Type<super::launch_templates::LaunchTemplate> = Ec2Type::new(("lt", "LaunchTemplateId"), "InvalidLaunchTemplateId.NotFound",
+    &[("launch-template-name", "LaunchTemplateName")]);
+
+#[rustfmt::skip]
+pub(super) const KEY_PAIR: Ec2Type<super::key_pairs::KeyPair> = Ec2Type::new(("key", "KeyPairId"), "InvalidKeyPair.NotFound",
+    &[("key-pair-id", "KeyPairId"), ("key-name", "KeyName"), ("fingerprint", "KeyFingerprint")]);
+
+#[rustfmt::skip]
+pub(super) const DHCP_OPTIONS: Ec2Type<super::dhcp::DhcpOptions> = Ec2Type::new(("dopt", "DhcpOptionsId"), "InvalidDhcpOptionID.NotFound",
+    &[("dhcp-options-id", "DhcpOptionsId"), ("key", "DhcpConfigurations.Key"), ("value", "DhcpConfigurations.Values.Value"), ("owner-id", "OwnerId")]);
+
+#[rustfmt::skip]
+pub(super) const PEERING: Ec2Type<super::peering::Peering> = Ec2Type::new(("pcx", "VpcPeeringConnectionId"), "InvalidVpcPeeringConnectionID.NotFound", &[
+    ("vpc-peering-connection-id", "VpcPeeringConnectionId"), ("status-code", "Status.Code"),
+    ("requester-vpc-info.vpc-id", "RequesterVpcInfo.VpcId"), ("accepter-vpc-info.vpc-id", "AccepterVpcInfo.VpcId"),
+]);
+
 /// The types that have rows.
-pub(super) const STORED: [Kind; 13] = [
+pub(super) const STORED: [Kind; 17] = [
+    LAUNCH_TEMPLATE.of,
+    KEY_PAIR.of,
+    DHCP_OPTIONS.of,
+    PEERING.of,
     VPC.of,
     SUBNET.of,
     GROUP.of,

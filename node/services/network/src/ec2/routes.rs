@@ -91,6 +91,8 @@ fn render(cx: &Context<'_>, mut table: Table) -> Described<RouteTable> {
             RouteTarget::GatewayId(id) => id == LOCAL || INTERNET_GATEWAY.get(cx, id).is_ok(),
             RouteTarget::EgressOnlyInternetGatewayId(id) => EGRESS_GATEWAY.get(cx, id).is_ok(),
             RouteTarget::NatGatewayId(id) => NAT_GATEWAY.get(cx, id).is_ok(),
+            RouteTarget::VpcPeeringConnectionId(id) => super::resource::PEERING.get(cx, id).is_ok(),
+            RouteTarget::TransitGatewayId(_) => true,
         };
         route.state = if exists { "active" } else { "blackhole" }.to_owned();
     }
@@ -159,27 +161,7 @@ fn add_route(
         &request.destination_cidr_block,
         &request.destination_ipv6_cidr_block,
     )?;
-    let target = match (
-        request.gateway_id.given(),
-        request.nat_gateway_id.given(),
-        request.egress_only_internet_gateway_id.given(),
-    ) {
-        (None, None, Some(id)) => {
-            RouteTarget::EgressOnlyInternetGatewayId(EGRESS_GATEWAY.get(cx, id)?.key.id)
-        }
-        (Some(id), None, None) if !id.starts_with(NAT_GATEWAY.of.prefix) => {
-            RouteTarget::GatewayId(INTERNET_GATEWAY.get(cx, id)?.key.id)
-        }
-        (Some(id), None, None) | (None, Some(id), None) => {
-            RouteTarget::NatGatewayId(NAT_GATEWAY.get(cx, id)?.key.id)
-        }
-        _ => {
-            return Err(error(
-                "MissingParameter",
-                "The request must contain exactly one of gatewayId, natGatewayId and egressOnlyInternetGatewayId",
-            ));
-        }
-    };
+    let target = target(cx, request)?;
     let routes = &mut table.data.routes;
     if routes.iter().any(|route| route.destination == destination) {
         return Err(error(
@@ -370,5 +352,46 @@ pub(super) fn replace_association(
     Ok(ReplaceRouteTableAssociationResult {
         new_association_id,
         association_state: AssociationState::associated(),
+    })
+}
+
+fn target(cx: &Context<'_>, request: &CreateRouteRequest) -> Result<RouteTarget, Exception> {
+    let given = [
+        &request.gateway_id,
+        &request.nat_gateway_id,
+        &request.egress_only_internet_gateway_id,
+        &request.vpc_peering_connection_id,
+        &request.transit_gateway_id,
+    ];
+    let given = given.map(|it| it.given());
+    if given[3..].iter().any(Option::is_some) {
+        quorate_services_base::request::check_version(
+            cx.state,
+            quorate_core::StateVersion::CLIENTS,
+        )?;
+    }
+    Ok(match given {
+        [Some(id), None, None, None, None] if !id.starts_with(NAT_GATEWAY.of.prefix) => {
+            RouteTarget::GatewayId(INTERNET_GATEWAY.get(cx, id)?.key.id)
+        }
+        [Some(id), None, None, None, None] | [None, Some(id), None, None, None] => {
+            RouteTarget::NatGatewayId(NAT_GATEWAY.get(cx, id)?.key.id)
+        }
+        [None, None, Some(id), None, None] => {
+            RouteTarget::EgressOnlyInternetGatewayId(EGRESS_GATEWAY.get(cx, id)?.key.id)
+        }
+        // The connection or the gateway may be one in AWS.
+        [None, None, None, Some(id), None] if id.len() <= 32 => {
+            RouteTarget::VpcPeeringConnectionId(id.to_owned())
+        }
+        [None, None, None, None, Some(id)] if id.len() <= 32 => {
+            RouteTarget::TransitGatewayId(id.to_owned())
+        }
+        _ => {
+            return Err(error(
+                "MissingParameter",
+                "The request must contain exactly one of gatewayId, natGatewayId, egressOnlyInternetGatewayId, vpcPeeringConnectionId and transitGatewayId",
+            ));
+        }
     })
 }

@@ -339,7 +339,7 @@ pub(super) fn authorize(
     request: AuthorizeSecurityGroupIngressRequest,
     changes: &mut Changes,
 ) -> Result<AuthorizeSecurityGroupIngressResult, Exception> {
-    let group = GROUP.named(cx, &request.group_id)?;
+    let group = super::groups::find(cx, &request.group_id, &request.group_name)?;
     RULE.check_quota(cx)?;
     let short =
         members!(request => ShortForm { cidr_ip, ip_protocol, from_port, to_port }).permission()?;
@@ -401,7 +401,7 @@ pub(super) fn revoke(
     request: RevokeSecurityGroupIngressRequest,
     changes: &mut Changes,
 ) -> Result<Succeeded, Exception> {
-    let group = GROUP.named(cx, &request.group_id)?;
+    let group = super::groups::find(cx, &request.group_id, &request.group_name)?;
     let short =
         members!(request => ShortForm { cidr_ip, ip_protocol, from_port, to_port }).permission()?;
     let (rules, wanted) = (
@@ -432,7 +432,7 @@ pub(super) fn update_descriptions(
     request: UpdateSecurityGroupRuleDescriptionsIngressRequest,
     changes: &mut Changes,
 ) -> Result<Succeeded, Exception> {
-    let group = GROUP.named(cx, &request.group_id)?;
+    let group = super::groups::find(cx, &request.group_id, &request.group_name)?;
     let (mut rules, wanted) = (
         of_direction(cx, &group),
         requested(cx, &group, request.ip_permissions)?,

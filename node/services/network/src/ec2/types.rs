@@ -21,6 +21,15 @@ pub(super) struct AllocateAddressRequest {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct AssociateDhcpOptionsRequest {
+    #[serde(default)]
+    pub(super) dhcp_options_id: String,
+    #[serde(default)]
+    pub(super) vpc_id: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct AssociateRouteTableRequest {
     #[serde(default)]
     pub(super) route_table_id: String,
@@ -86,6 +95,7 @@ pub(super) struct AuthorizeSecurityGroupIngressRequest {
     pub(super) cidr_ip: Option<String>,
     pub(super) from_port: Option<i64>,
     pub(super) group_id: Option<String>,
+    pub(super) group_name: Option<String>,
     #[serde(default)]
     pub(super) ip_permissions: Vec<IpPermission>,
     pub(super) ip_protocol: Option<String>,
@@ -118,6 +128,21 @@ pub(super) struct AvailabilityZone {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct CreateDefaultVpcRequest {}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CreateDhcpOptionsRequest {
+    #[serde(default)]
+    pub(super) dhcp_configurations: Vec<NewDhcpConfiguration>,
+    #[serde(default)]
+    pub(super) tag_specifications: Vec<TagSpecification>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CreateDhcpOptionsResult {
+    pub(super) dhcp_options: Option<super::resource::Described<super::dhcp::DhcpOptions>>,
+}
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -182,6 +207,43 @@ pub(super) struct CreateInternetGatewayResult {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct CreateLaunchTemplateRequest {
+    pub(super) client_token: Option<String>,
+    #[serde(default)]
+    pub(super) launch_template_data: serde_json::Map<String, serde_json::Value>,
+    #[serde(default)]
+    pub(super) launch_template_name: String,
+    #[serde(default)]
+    pub(super) tag_specifications: Vec<TagSpecification>,
+    pub(super) version_description: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CreateLaunchTemplateResult {
+    pub(super) launch_template: super::resource::Described<super::launch_templates::LaunchTemplate>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CreateLaunchTemplateVersionRequest {
+    pub(super) client_token: Option<String>,
+    #[serde(default)]
+    pub(super) launch_template_data: serde_json::Map<String, serde_json::Value>,
+    pub(super) launch_template_id: Option<String>,
+    pub(super) launch_template_name: Option<String>,
+    pub(super) source_version: Option<String>,
+    pub(super) version_description: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CreateLaunchTemplateVersionResult {
+    pub(super) launch_template_version: super::launch_templates::DescribedVersion,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct CreateManagedPrefixListRequest {
     #[serde(default)]
     pub(super) address_family: String,
@@ -209,6 +271,7 @@ pub(super) struct CreateNatGatewayRequest {
     pub(super) availability_mode: Option<String>,
     pub(super) client_token: Option<String>,
     pub(super) connectivity_type: Option<String>,
+    pub(super) private_ip_address: Option<String>,
     pub(super) subnet_id: Option<String>,
     #[serde(default)]
     pub(super) tag_specifications: Vec<TagSpecification>,
@@ -267,6 +330,8 @@ pub(super) struct CreateRouteRequest {
     pub(super) nat_gateway_id: Option<String>,
     #[serde(default)]
     pub(super) route_table_id: String,
+    pub(super) transit_gateway_id: Option<String>,
+    pub(super) vpc_peering_connection_id: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -373,6 +438,22 @@ pub(super) struct CreateVpcEndpointResult {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct CreateVpcPeeringConnectionRequest {
+    pub(super) peer_vpc_id: Option<String>,
+    #[serde(default)]
+    pub(super) tag_specifications: Vec<TagSpecification>,
+    #[serde(default)]
+    pub(super) vpc_id: String,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CreateVpcPeeringConnectionResult {
+    pub(super) vpc_peering_connection: Option<super::resource::Described<super::peering::Peering>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct CreateVpcRequest {
     pub(super) amazon_provided_ipv6_cidr_block: Option<bool>,
     pub(super) cidr_block: Option<String>,
@@ -386,6 +467,13 @@ pub(super) struct CreateVpcRequest {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct CreateVpcResult {
     pub(super) vpc: super::resource::Described<quorate_resources::ec2::Vpc>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DeleteDhcpOptionsRequest {
+    #[serde(default)]
+    pub(super) dhcp_options_id: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -413,6 +501,27 @@ pub(super) struct DeleteFlowLogsRequest {
 pub(super) struct DeleteInternetGatewayRequest {
     #[serde(default)]
     pub(super) internet_gateway_id: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DeleteKeyPairRequest {
+    pub(super) key_name: Option<String>,
+    pub(super) key_pair_id: Option<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DeleteKeyPairResult {
+    pub(super) key_pair_id: Option<String>,
+    pub(super) r#return: Option<bool>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DeleteLaunchTemplateRequest {
+    pub(super) launch_template_id: Option<String>,
+    pub(super) launch_template_name: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -473,6 +582,7 @@ pub(super) struct DeleteRouteTableRequest {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct DeleteSecurityGroupRequest {
     pub(super) group_id: Option<String>,
+    pub(super) group_name: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -509,6 +619,13 @@ pub(super) struct DeleteVpcEndpointsRequest {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct DeleteVpcEndpointsResult {
     pub(super) unsuccessful: Vec<quorate_resources::Empty>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DeleteVpcPeeringConnectionRequest {
+    #[serde(default)]
+    pub(super) vpc_peering_connection_id: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -570,6 +687,22 @@ pub(super) struct DescribeAvailabilityZonesResult {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeDhcpOptionsRequest {
+    #[serde(default)]
+    pub(super) dhcp_options_ids: Vec<String>,
+    #[serde(default)]
+    pub(super) filters: Vec<Filter>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeDhcpOptionsResult {
+    pub(super) dhcp_options: Vec<super::resource::Described<super::dhcp::DhcpOptions>>,
+    pub(super) next_token: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct DescribeEgressOnlyInternetGatewaysRequest {
     #[serde(default)]
     pub(super) egress_only_internet_gateway_ids: Vec<String>,
@@ -603,6 +736,28 @@ pub(super) struct DescribeFlowLogsResult {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeImagesRequest {
+    #[serde(default)]
+    pub(super) executable_users: Vec<String>,
+    #[serde(default)]
+    pub(super) filters: Vec<Filter>,
+    #[serde(default)]
+    pub(super) image_ids: Vec<String>,
+    pub(super) include_deprecated: Option<bool>,
+    pub(super) include_disabled: Option<bool>,
+    #[serde(default)]
+    pub(super) owners: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeImagesResult {
+    pub(super) images: Vec<Image>,
+    pub(super) next_token: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct DescribeInstancesRequest {
     #[serde(default)]
     pub(super) filters: Vec<Filter>,
@@ -631,6 +786,61 @@ pub(super) struct DescribeInternetGatewaysRequest {
 pub(super) struct DescribeInternetGatewaysResult {
     pub(super) internet_gateways:
         Vec<super::resource::Described<quorate_resources::ec2::InternetGateway>>,
+    pub(super) next_token: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeKeyPairsRequest {
+    #[serde(default)]
+    pub(super) filters: Vec<Filter>,
+    pub(super) include_public_key: Option<bool>,
+    #[serde(default)]
+    pub(super) key_names: Vec<String>,
+    #[serde(default)]
+    pub(super) key_pair_ids: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeKeyPairsResult {
+    pub(super) key_pairs: Vec<super::resource::Described<super::key_pairs::KeyPair>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeLaunchTemplateVersionsRequest {
+    #[serde(default)]
+    pub(super) filters: Vec<Filter>,
+    pub(super) launch_template_id: Option<String>,
+    pub(super) launch_template_name: Option<String>,
+    #[serde(default)]
+    pub(super) versions: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeLaunchTemplateVersionsResult {
+    pub(super) launch_template_versions: Vec<super::launch_templates::DescribedVersion>,
+    pub(super) next_token: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeLaunchTemplatesRequest {
+    #[serde(default)]
+    pub(super) filters: Vec<Filter>,
+    #[serde(default)]
+    pub(super) launch_template_ids: Vec<String>,
+    #[serde(default)]
+    pub(super) launch_template_names: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeLaunchTemplatesResult {
+    pub(super) launch_templates:
+        Vec<super::resource::Described<super::launch_templates::LaunchTemplate>>,
     pub(super) next_token: Option<String>,
 }
 
@@ -848,6 +1058,22 @@ pub(super) struct DescribeVpcEndpointsResult {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeVpcPeeringConnectionsRequest {
+    #[serde(default)]
+    pub(super) filters: Vec<Filter>,
+    #[serde(default)]
+    pub(super) vpc_peering_connection_ids: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeVpcPeeringConnectionsResult {
+    pub(super) next_token: Option<String>,
+    pub(super) vpc_peering_connections: Vec<super::resource::Described<super::peering::Peering>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct DescribeVpcsRequest {
     #[serde(default)]
     pub(super) filters: Vec<Filter>,
@@ -936,8 +1162,48 @@ pub(super) struct GroupIdentifier {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct Image {
+    pub(super) architecture: String,
+    pub(super) creation_date: String,
+    pub(super) description: String,
+    pub(super) hypervisor: String,
+    pub(super) image_id: String,
+    pub(super) image_owner_alias: String,
+    pub(super) image_type: String,
+    pub(super) name: String,
+    pub(super) owner_id: String,
+    pub(super) public: bool,
+    pub(super) root_device_name: String,
+    pub(super) root_device_type: String,
+    pub(super) state: String,
+    pub(super) virtualization_type: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ImportKeyPairRequest {
+    #[serde(default)]
+    pub(super) key_name: String,
+    #[serde(default)]
+    pub(super) public_key_material: String,
+    #[serde(default)]
+    pub(super) tag_specifications: Vec<TagSpecification>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ImportKeyPairResult {
+    pub(super) key_fingerprint: Option<String>,
+    pub(super) key_name: Option<String>,
+    pub(super) key_pair_id: Option<String>,
+    pub(super) tags: Vec<quorate_services_base::tags::TagItem>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct Instance {
     pub(super) architecture: String,
+    pub(super) image_id: String,
     pub(super) instance_id: String,
     pub(super) instance_type: String,
     pub(super) launch_time: f64,
@@ -984,6 +1250,15 @@ pub(super) struct IpRange {
 pub(super) struct Ipv6Range {
     pub(super) cidr_ipv6: Option<String>,
     pub(super) description: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ModifyLaunchTemplateRequest {
+    pub(super) client_token: Option<String>,
+    pub(super) default_version: Option<String>,
+    pub(super) launch_template_id: Option<String>,
+    pub(super) launch_template_name: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -1096,6 +1371,14 @@ pub(super) struct NetworkInterfacePrivateIpAddress {
     pub(super) private_ip_address: String,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct NewDhcpConfiguration {
+    pub(super) key: Option<String>,
+    #[serde(default)]
+    pub(super) values: Vec<String>,
+}
+
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Placement {
@@ -1176,6 +1459,7 @@ pub(super) struct RevokeSecurityGroupIngressRequest {
     pub(super) cidr_ip: Option<String>,
     pub(super) from_port: Option<i64>,
     pub(super) group_id: Option<String>,
+    pub(super) group_name: Option<String>,
     #[serde(default)]
     pub(super) ip_permissions: Vec<IpPermission>,
     pub(super) ip_protocol: Option<String>,
@@ -1251,6 +1535,7 @@ pub(super) struct TagSpecification {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct UpdateSecurityGroupRuleDescriptionsIngressRequest {
     pub(super) group_id: Option<String>,
+    pub(super) group_name: Option<String>,
     #[serde(default)]
     pub(super) ip_permissions: Vec<IpPermission>,
     #[serde(default)]

@@ -42,17 +42,17 @@ const OF_BALANCERS: &[Attribute] = &[
     ("access_logs.s3.prefix", "", Text),
     ("load_balancing.cross_zone.enabled", "true", Bool),
     ("ipv6.deny_all_igw_traffic", "false", Bool),
-    ("zonal_shift.config.enabled", "false", Only),
+    ("zonal_shift.config.enabled", "false", Bool),
 ];
 
 #[rustfmt::skip]
 const OF_APPLICATION_BALANCERS: &[Attribute] = &[
     ("idle_timeout.timeout_seconds", "60", Number(1, 4000)),
     ("client_keep_alive.seconds", "3600", Number(60, 604_800)),
-    ("connection_logs.s3.enabled", "false", Only),
+    ("connection_logs.s3.enabled", "false", Bool),
     ("connection_logs.s3.bucket", "", Text),
     ("connection_logs.s3.prefix", "", Text),
-    ("health_check_logs.s3.enabled", "false", Only),
+    ("health_check_logs.s3.enabled", "false", Bool),
     ("health_check_logs.s3.bucket", "", Text),
     ("health_check_logs.s3.prefix", "", Text),
     ("waf.fail_open.enabled", "false", Bool),

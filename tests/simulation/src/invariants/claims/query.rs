@@ -200,7 +200,7 @@ fn task(task: &Task) -> Value {
     let containers: Vec<Value> = task
         .containers
         .iter()
-        .map(|one| json!([one.name, one.status.as_str(), one.exit_code]))
+        .map(|one| json!([one.name, one.status.as_str(), task.shown_exit_code(one)]))
         .collect();
     json!([
         task.id.to_string(),

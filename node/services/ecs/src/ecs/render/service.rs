@@ -80,8 +80,15 @@ fn written<'a>(state: &'a State, arn_scope: &ArnScope, service: &'a Service) -> 
         shown.remove("launchType");
         let (member, value) = launched_on(&revision.spec);
         shown.put(member, value);
+        fill_platform(&mut shown, &revision.spec);
     } else {
         shown.fill("launchType", LAUNCH_TYPE_DEFAULT);
+    }
+    if shown.has("networkConfiguration")
+        || !service.document.object().contains_key("role") && shown.has("loadBalancers")
+    {
+        let role = "role/aws-service-role/ecs.amazonaws.com/AWSServiceRoleForECS";
+        shown.fill("roleArn", quorate_aws::arn::global(arn_scope, "iam", role));
     }
     // Kept for the revision; DescribeServices does not show them.
     for member in NOT_SHOWN {
@@ -94,6 +101,14 @@ fn written<'a>(state: &'a State, arn_scope: &ArnScope, service: &'a Service) -> 
     shown.fill("deploymentController", json!({"type": "ECS"}));
     shown.put_serialized("deploymentConfiguration", &configuration);
     shown
+}
+
+/// Adds the members that ECS sends for every service and deployment on Fargate.
+fn fill_platform(shown: &mut RawObject<'_>, spec: &quorate_core::documents::RevisionSpec) {
+    if spec.launch_type == "FARGATE" || spec.strategy.iter().any(|it| it.provider.is_reserved()) {
+        shown.fill("platformVersion", "LATEST");
+        shown.fill("platformFamily", "Linux");
+    }
 }
 
 /// Stored members that are not part of the response.
@@ -234,6 +249,7 @@ fn deployment<'a>(
     if let Some(revision) = revision {
         let (member, value) = launched_on(&revision.spec);
         shown.put(member, value);
+        fill_platform(&mut shown, &revision.spec);
     }
     shown
 }

@@ -4,7 +4,7 @@ mod waiting;
 
 use quorate_core::documents::{Document, Tag};
 use quorate_core::ids::TaskId;
-use quorate_core::placement::ZONE;
+
 use quorate_core::state::{Container, Instance, PortBinding, Task};
 use quorate_core::{ArnScope, State};
 use quorate_services_base::task_interface::TaskInterface;
@@ -25,7 +25,7 @@ pub struct TaskJson<'a> {
     attachments: Vec<Value>,
     attributes: Vec<AttributeJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    availability_zone: Option<&'a str>,
+    availability_zone: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     capacity_provider_name: Option<&'a str>,
     cluster_arn: String,
@@ -42,6 +42,8 @@ pub struct TaskJson<'a> {
     enable_execute_command: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     execution_stopped_at: Option<f64>,
+    #[serde(flatten)]
+    fargate: Option<FargateJson>,
     group: &'a str,
     health_status: &'static str,
     last_status: &'static str,
@@ -83,15 +85,30 @@ impl<'a> TaskJson<'a> {
             let instance = state
                 .instance(&task.instance)
                 .expect("State::check: a task's instance exists");
-            Self::of(arn_scope, task, instance, with_tags)
+            Self::of(arn_scope, task, instance, with_tags).with_storage(state, &task.definition)
         });
         placed.or_else(|| {
-            Some(Self::waiting(
-                arn_scope,
-                state.waiting_task(&id)?,
-                with_tags,
-            ))
+            let task = state.waiting_task(&id)?;
+            Some(
+                Self::waiting(arn_scope, task, with_tags)
+                    .with_storage(state, &task.new.wish.definition),
+            )
         })
+    }
+
+    /// Adds the definition's `ephemeralStorage` to a Fargate task that does not override the size.
+    fn with_storage(mut self, state: &State, definition: &quorate_core::ids::DefinitionId) -> Self {
+        if let Some(fargate) = self
+            .fargate
+            .as_mut()
+            .filter(|it| it.ephemeral_storage.is_none())
+        {
+            let stated = state
+                .definition(definition)
+                .and_then(|it| it.document.object().remove("ephemeralStorage"));
+            fargate.ephemeral_storage = stated.or_else(|| Some(json!({"sizeInGiB": 20})));
+        }
+        self
     }
 
     /// A task that was placed, on its instance.
@@ -107,7 +124,8 @@ impl<'a> TaskJson<'a> {
         Self {
             attachments: Vec::from_iter(TaskInterface::of(task).map(|one| one.attachment())),
             attributes: attributes(task, instance),
-            availability_zone: instance.attribute(ZONE),
+            availability_zone: Some(quorate_services_base::instances::zone(arn_scope, instance)),
+            fargate: FargateJson::of(&task.launch_type, &task.overrides),
             capacity_provider_name: task.provider.as_ref().map(|name| name.as_str()),
             cluster_arn: arn_scope.cluster(&task.cluster),
             connectivity: Some(if instance.connected {
@@ -153,6 +171,26 @@ impl<'a> TaskJson<'a> {
             version: task.version,
             task_arn,
         }
+    }
+}
+
+/// The members that ECS sends for every Fargate task. They have no effect.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct FargateJson {
+    platform_version: &'static str,
+    platform_family: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ephemeral_storage: Option<Value>,
+}
+
+impl FargateJson {
+    fn of(launch_type: &str, overrides: &Document) -> Option<Self> {
+        (launch_type == "FARGATE").then(|| Self {
+            platform_version: "1.4.0",
+            platform_family: "Linux",
+            ephemeral_storage: overrides.object().remove("ephemeralStorage"),
+        })
     }
 }
 
@@ -223,7 +261,7 @@ impl<'a> ContainerJson<'a> {
             image_digest: text(&container.image_digest),
             runtime_id: text(&container.runtime_id),
             last_status: container.status.as_str(),
-            exit_code: container.exit_code,
+            exit_code: task.shown_exit_code(container),
             reason: text(&container.reason),
             network_bindings: container.bindings.iter().map(BindingJson::of).collect(),
             network_interfaces: Vec::from_iter(

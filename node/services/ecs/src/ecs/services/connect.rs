@@ -51,11 +51,6 @@ pub(super) fn add(
             "Service Connect is not supported with networkMode none.".to_owned(),
         ));
     }
-    if !given["accessLogConfiguration"].is_null() {
-        return Err(Exception::unsupported(
-            "serviceConnectConfiguration.accessLogConfiguration",
-        ));
-    }
     let cluster = Value::Object(
         cx.state
             .cluster(&key.cluster)

@@ -1,0 +1,114 @@
+//! `quorate oidc issuer` and `quorate task endpoints`: how applications in tasks reach this cluster and AWS.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_api::task_access::{DISCOVERY_PATH, KEYS_PATH};
+use quorate_responses::admin;
+use serde_json::{Value, json};
+
+use super::ClientArgs;
+use crate::failure::{Exit, Failure};
+use crate::render::show;
+
+#[derive(Args, Debug)]
+pub(crate) struct IssuerArgs {
+    /// Turn the issuer on with this URL, or change its URL. AWS must be able to read the issuer's documents below the URL
+    #[arg(long)]
+    url: Option<String>,
+    /// Write the issuer's two documents into this directory, for upload to the URL
+    #[arg(long, value_name = "DIRECTORY")]
+    export: Option<PathBuf>,
+    /// Sign with the next key, which the documents already contain. Export the documents again before the next rotation
+    #[arg(long)]
+    rotate_key: bool,
+    /// Turn the issuer off and delete its keys
+    #[arg(long, conflicts_with_all = ["url", "export", "rotate_key"])]
+    off: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct EndpointsArgs {
+    /// The new setting. Without it, the command shows the current setting
+    #[arg(value_parser = ["on", "off"])]
+    setting: Option<String>,
+}
+
+/// Changes the settings if there is an `input`, and returns them.
+async fn call(client_args: &ClientArgs, input: Option<Value>) -> Result<Value, Failure> {
+    let operation = if input.is_some() {
+        "ConfigureTaskAccess"
+    } else {
+        "DescribeTaskAccess"
+    };
+    let client = client_args.access.client()?;
+    Ok(client
+        .call_quorate(operation, input.unwrap_or_else(|| json!({})))
+        .await?)
+}
+
+pub(crate) async fn endpoints(
+    args: &EndpointsArgs,
+    client_args: &ClientArgs,
+) -> Result<(), Failure> {
+    let input = args
+        .setting
+        .as_ref()
+        .map(|it| json!({"endpoints": it == "on"}));
+    let answer = call(client_args, input).await?;
+    show(client_args.output, &answer, |it: &admin::TaskAccess| {
+        let state = if it.endpoints { "get" } else { "do not get" };
+        format!("New tasks with a task role {state} the endpoints of this cluster's services.\n")
+    })
+}
+
+pub(crate) async fn issuer(args: &IssuerArgs, client_args: &ClientArgs) -> Result<(), Failure> {
+    let is_change = args.url.is_some() || args.rotate_key || args.off;
+    let input = is_change.then(
+        || json!({"issuerUrl": args.url, "rotateKey": args.rotate_key, "removeIssuer": args.off}),
+    );
+    let answer = call(client_args, input).await?;
+    if let Some(directory) = &args.export {
+        export(&answer, directory)?;
+    }
+    show(
+        client_args.output,
+        &answer,
+        |it: &admin::TaskAccess| match &it.issuer_url {
+            Some(url) => {
+                let url = crate::escape::value(url);
+                format!(
+                    "The issuer is {url}. AWS must be able to read:\n  {url}{DISCOVERY_PATH}\n  {url}{KEYS_PATH}\n"
+                )
+            }
+            None => "The issuer is off. To turn it on: quorate oidc issuer --url URL\n".to_owned(),
+        },
+    )
+}
+
+fn export(answer: &Value, directory: &Path) -> Result<(), Failure> {
+    let off = || {
+        Failure::new(
+            Exit::Usage,
+            "nothing was exported, because the issuer is off",
+        )
+        .next("add --url URL")
+    };
+    for (name, document) in [(DISCOVERY_PATH, "discovery"), (KEYS_PATH, "keySet")] {
+        let text = format!(
+            "{:#}\n",
+            answer
+                .get(document)
+                .filter(|it| it.is_object())
+                .ok_or_else(off)?
+        );
+        let path = directory.join(name.trim_start_matches('/'));
+        fs::create_dir_all(path.parent().unwrap_or(directory))
+            .and_then(|()| fs::write(&path, text))
+            .map_err(|error| {
+                Failure::new(Exit::Usage, format!("cannot write {}", path.display())).because(error)
+            })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! Amazon EC2 Auto Scaling. A group's sizes drive managed scaling, and everything else about a group is only stored.
+//!
+//! The handlers keep requests as JSON, because most members only have to be returned unchanged. The model validates the members.
+
+mod group_lists;
+mod groups;
+mod launch_configurations;
+mod parts;
+mod rows;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+use quorate_core::StateVersion;
+use quorate_services_base::operation::{ServiceDefinition, embedded_model};
+use quorate_services_base::typed::operation;
+
+pub use self::rows::{Group, LaunchConfiguration};
+
+const NAME: &str = "autoscaling";
+const SINCE: StateVersion = StateVersion::CLIENTS;
+const NOT_RESIZED: &str = "The group is not resized. Use a capacity provider with managed scaling.";
+
+#[rustfmt::skip]
+pub static SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Query,
+    model: embedded_model!(Kind::VALIDATION),
+    needs: rows::needs,
+    operations: &[
+        operation!(NAME, write, "CreateAutoScalingGroup", "autoScalingGroup/{AutoScalingGroupName}", groups::create).since(SINCE),
+        operation!(NAME, write, "UpdateAutoScalingGroup", "autoScalingGroup/{AutoScalingGroupName}", groups::update).since(SINCE),
+        operation!(NAME, write, "SetDesiredCapacity", "autoScalingGroup/{AutoScalingGroupName}", groups::update).since(SINCE),
+        operation!(NAME, write, "DeleteAutoScalingGroup", "autoScalingGroup/{AutoScalingGroupName}", groups::delete).since(SINCE),
+        operation!(NAME, list, "DescribeAutoScalingGroups", "*", groups::describe),
+        operation!(NAME, list, "DescribeAutoScalingInstances", "*", groups::describe_instances),
+        operation!(NAME, read, "DescribeScalingActivities", "*", groups::describe_activities),
+        operation!(NAME, write, "StartInstanceRefresh", "autoScalingGroup/{AutoScalingGroupName}", groups::refresh).since(SINCE).stored_only("No machine is replaced. Use `quorate instance roll`."),
+        operation!(NAME, read, "DescribeInstanceRefreshes", "*", groups::describe_activities),
+        operation!(NAME, write, "SuspendProcesses", "autoScalingGroup/{AutoScalingGroupName}", group_lists::suspend).since(SINCE),
+        operation!(NAME, write, "ResumeProcesses", "autoScalingGroup/{AutoScalingGroupName}", group_lists::suspend).since(SINCE),
+        operation!(NAME, write, "EnableMetricsCollection", "autoScalingGroup/{AutoScalingGroupName}", group_lists::collect_metrics).since(SINCE).stored_only("No metrics of the group are published."),
+        operation!(NAME, write, "DisableMetricsCollection", "autoScalingGroup/{AutoScalingGroupName}", group_lists::collect_metrics).since(SINCE),
+        operation!(NAME, write, "AttachLoadBalancerTargetGroups", "autoScalingGroup/{AutoScalingGroupName}", group_lists::attach).since(SINCE).stored_only("The machines are not registered as targets. An ECS service registers its own tasks."),
+        operation!(NAME, write, "DetachLoadBalancerTargetGroups", "autoScalingGroup/{AutoScalingGroupName}", group_lists::attach).since(SINCE),
+        operation!(NAME, read, "DescribeLoadBalancerTargetGroups", "*", group_lists::describe_target_groups),
+        operation!(NAME, write, "CreateOrUpdateTags", "autoScalingGroup/{Tags.ResourceId}", group_lists::retag).since(SINCE),
+        operation!(NAME, write, "DeleteTags", "autoScalingGroup/{Tags.ResourceId}", group_lists::retag).since(SINCE),
+        operation!(NAME, list, "DescribeTags", "*", group_lists::describe_tags),
+        operation!(NAME, write, "PutLifecycleHook", "autoScalingGroup/{AutoScalingGroupName}", parts::put).since(SINCE).stored_only("The hook is never run. A machine is drained before it is destroyed."),
+        operation!(NAME, list, "DescribeLifecycleHooks", "*", parts::describe),
+        operation!(NAME, write, "DeleteLifecycleHook", "autoScalingGroup/{AutoScalingGroupName}", parts::delete).since(SINCE),
+        operation!(NAME, write, "PutScalingPolicy", "autoScalingGroup/{AutoScalingGroupName}", parts::put).since(SINCE).stored_only(NOT_RESIZED),
+        operation!(NAME, list, "DescribePolicies", "*", parts::describe),
+        operation!(NAME, write, "DeletePolicy", "autoScalingGroup/{AutoScalingGroupName}", parts::delete).since(SINCE),
+        operation!(NAME, write, "PutScheduledUpdateGroupAction", "autoScalingGroup/{AutoScalingGroupName}", parts::put).since(SINCE).stored_only(NOT_RESIZED),
+        operation!(NAME, list, "DescribeScheduledActions", "*", parts::describe),
+        operation!(NAME, write, "DeleteScheduledAction", "autoScalingGroup/{AutoScalingGroupName}", parts::delete).since(SINCE),
+        operation!(NAME, write, "CreateLaunchConfiguration", "launchConfiguration/{LaunchConfigurationName}", launch_configurations::create).since(SINCE).stored_only(quorate_services_network::ec2::NOT_LAUNCHED),
+        operation!(NAME, list, "DescribeLaunchConfigurations", "*", launch_configurations::describe),
+        operation!(NAME, write, "DeleteLaunchConfiguration", "launchConfiguration/{LaunchConfigurationName}", launch_configurations::delete).since(SINCE),
+    ],
+};

@@ -1,0 +1,226 @@
+//! The rows of EC2 Auto Scaling, their ARNs, and the permissions of its calls.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_aws::arn;
+use quorate_aws::exception::Exception;
+use quorate_aws::paging::{Order, Page, Paging};
+use quorate_core::State;
+use quorate_core::ids::ClusterName;
+use quorate_core::placement::GROUP;
+use quorate_core::state::{Instance, InstanceStatus};
+use quorate_services_base::access::{Need, values_at};
+use quorate_services_base::context::Context;
+use quorate_services_base::json::{items, text};
+use quorate_services_base::operation::Operation;
+use quorate_services_base::records::{Changes, Record, Resource};
+use quorate_services_base::request::{check_size, derived_uuid, validation};
+use quorate_services_network::ec2::launch_templates;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The size limit of a group with its hooks, policies and scheduled actions, and of a launch configuration.
+pub(super) const BYTES_MAX: usize = 64 << 10;
+/// The most names or tags in one request.
+pub(super) const NAMES_MAX: usize = 100;
+
+/// An Auto Scaling group. The row's id is its name.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Group {
+    /// The members of the group, as DescribeAutoScalingGroups returns them.
+    pub(super) members: Value,
+    /// The keys of the tags whose `PropagateAtLaunch` is false.
+    pub(super) unpropagated: BTreeSet<String>,
+    /// The hooks, policies and scheduled actions, by the member that holds their name, and by name.
+    pub(super) parts: BTreeMap<String, BTreeMap<String, Value>>,
+}
+
+impl Resource for Group {
+    const KIND: &'static str = "autoscaling:group";
+}
+
+/// A launch configuration, as DescribeLaunchConfigurations returns it. The row's id is its name.
+#[derive(Serialize, Deserialize)]
+pub struct LaunchConfiguration {
+    pub(super) members: Value,
+}
+
+impl Resource for LaunchConfiguration {
+    const KIND: &'static str = "autoscaling:launch-configuration";
+}
+
+impl Group {
+    pub fn name(&self) -> &str {
+        text(&self.members["AutoScalingGroupName"])
+    }
+
+    fn size(&self, member: &str) -> usize {
+        let size = self.members[member].as_u64().unwrap_or_default();
+        usize::try_from(size).unwrap_or(usize::MAX)
+    }
+
+    pub fn min(&self) -> usize {
+        self.size("MinSize")
+    }
+
+    pub fn max(&self) -> usize {
+        self.size("MaxSize")
+    }
+
+    pub fn desired(&self) -> usize {
+        self.size("DesiredCapacity")
+    }
+
+    /// Sets the desired capacity, within the group's sizes. Returns whether it has changed.
+    pub fn set_desired(&mut self, size: usize) -> bool {
+        let (before, size) = (self.desired(), size.min(self.max()).max(self.min()));
+        self.members["DesiredCapacity"] = size.into();
+        before != size
+    }
+
+    /// Whether the group was deleted, and waits for its machines to be destroyed.
+    pub fn is_deleted(&self) -> bool {
+        !self.members["Status"].is_null()
+    }
+
+    /// Whether SuspendProcesses has turned off `process`, such as `Launch`.
+    pub fn is_suspended(&self, process: &str) -> bool {
+        items(&self.members["SuspendedProcesses"])
+            .iter()
+            .any(|it| it["ProcessName"] == process)
+    }
+
+    /// The registered instances that have the group's attribute.
+    pub fn instances<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Instance> {
+        state.instances().filter(|it| {
+            it.status != InstanceStatus::Inactive && it.attribute(GROUP) == Some(self.name())
+        })
+    }
+
+    /// The cluster that the user data sets as `ECS_CLUSTER`. The user data is only read, and never run.
+    pub fn named_cluster(&self, state: &State) -> Option<ClusterName> {
+        let user_data = launch_templates::decoded(&self.launch_data(state)?["UserData"])?;
+        // Bottlerocket's user data is TOML.
+        let (_, rest) = user_data
+            .split_once("ECS_CLUSTER=")
+            .or_else(|| user_data.split_once("\ncluster = "))?;
+        let name = rest
+            .trim_start_matches(['"', '\''])
+            .split(['"', '\'', ' ', '\\', '\r', '\n', '>', ';'])
+            .next()?;
+        name.rsplit('/').next()?.parse().ok()
+    }
+
+    /// Whether the group's machines would have security groups on AWS.
+    pub fn has_security_groups(&self, state: &State) -> bool {
+        let data = self.launch_data(state).unwrap_or_default();
+        let of_interfaces = items(&data["NetworkInterfaces"])
+            .iter()
+            .map(|it| &it["Groups"]);
+        of_interfaces
+            .chain([&data["SecurityGroupIds"], &data["SecurityGroups"]])
+            .any(|it| !items(it).is_empty())
+    }
+
+    /// The data of the group's launch template, or its launch configuration.
+    fn launch_data(&self, state: &State) -> Option<Value> {
+        match TEMPLATE_POINTERS
+            .iter()
+            .find_map(|at| self.members.pointer(at))
+        {
+            Some(template) => launch_templates::data(
+                state,
+                text(&template["LaunchTemplateId"]),
+                text(&template["Version"]),
+            ),
+            None => Some(
+                Record::<LaunchConfiguration>::get(
+                    state,
+                    text(&self.members["LaunchConfigurationName"]),
+                )?
+                .data
+                .members,
+            ),
+        }
+    }
+}
+
+/// The places where a group can name its launch template.
+pub(super) const TEMPLATE_POINTERS: [&str; 2] = [
+    "/LaunchTemplate",
+    "/MixedInstancesPolicy/LaunchTemplate/LaunchTemplateSpecification",
+];
+
+/// Finds the group that a request names.
+pub(super) fn named(cx: &Context<'_>, request: &Value) -> Result<Record<Group>, Exception> {
+    find(cx, text(&request["AutoScalingGroupName"]))
+}
+
+pub(super) fn find(cx: &Context<'_>, name: &str) -> Result<Record<Group>, Exception> {
+    Record::get(cx.state, name).ok_or_else(|| {
+        validation(format!(
+            "AutoScalingGroup name not found - AutoScalingGroup '{name}' not found"
+        ))
+    })
+}
+
+pub(super) fn save(group: &Record<Group>, changes: &mut Changes) -> Result<(), Exception> {
+    if group.data.is_deleted() {
+        return Err(validation(format!(
+            "AutoScalingGroup {} is pending delete.",
+            group.id()
+        )));
+    }
+    check_size("An Auto Scaling group", &group.data, BYTES_MAX)?;
+    changes.put(group);
+    Ok(())
+}
+
+/// `kind` is `autoScalingGroup` or `launchConfiguration`. The UUID follows from the name, so that the ARN is known before the creation.
+pub(super) fn arn_of(cx: &Context<'_>, kind: &str, name: &str) -> String {
+    let resource = format!(
+        "{kind}:{}:{kind}Name/{name}",
+        derived_uuid(format_args!("{kind} {name}"))
+    );
+    arn::regional(cx.arn_scope, super::NAME, &resource)
+}
+
+/// The texts of a list in a request.
+pub(super) fn names<'a>(request: &'a Value, member: &str) -> Result<Vec<&'a str>, Exception> {
+    quorate_aws::input::check_at_most(member, items(&request[member]), NAMES_MAX)?;
+    Ok(items(&request[member]).iter().map(text).collect())
+}
+
+/// A response with one page of `found` as its `member`. The items must be sorted by key.
+pub(super) fn page(
+    paging: &Paging,
+    member: &str,
+    found: impl Iterator<Item = (String, Value)>,
+) -> Result<Value, Exception> {
+    let Page { items, next_token } =
+        paging
+            .clamped()
+            .page(Order::Ascending, found, |(key, _)| key.clone())?;
+    let items = Vec::from_iter(items.into_iter().map(|(_, item)| item));
+    Ok(serde_json::json!({member: items, "NextToken": next_token}))
+}
+
+pub(super) fn needs(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> Vec<Need> {
+    let Some((kind, member)) = operation.resource.split_once("/{") else {
+        return vec![Need::new(operation.action(), "*")];
+    };
+    let mut names = values_at(input, member.trim_end_matches('}'));
+    if names.is_empty() {
+        names.push("*".to_owned());
+    }
+    let need = |name: String| {
+        let group = Record::<Group>::get(cx.state, &name).filter(|_| kind == "autoScalingGroup");
+        Need::new(operation.action(), arn_of(cx, kind, &name))
+            .tagged(group.as_ref().map(|it| &it.tags))
+    };
+    names.into_iter().map(need).collect()
+}

@@ -1,0 +1,445 @@
+//! Metric queries with metric math, as `GetMetricData`, alarms and scaling policies have them. The module does no I/O.
+//!
+//! A [`Plan`] says which samples to read, and computes the results from them.
+
+mod expression;
+mod functions;
+pub(super) mod search;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+use std::collections::BTreeMap;
+
+use quorate_aws::exception::Exception;
+use quorate_proto::monitoring::SeriesRange;
+use quorate_resources::cloudwatch::{MetricQuery, MetricStat};
+use quorate_services_base::request::validation;
+
+use self::expression::Expression;
+pub(super) use self::functions::TimeSeries;
+use self::functions::{Grid, Value};
+use self::search::Search;
+use super::metric::{self, MetricId, Samples, Stat};
+
+/// The period of a search that names none, and of an expression that reads no metric.
+const PERIOD_DEFAULT_S: i64 = 60;
+/// CloudWatch's limit for one request.
+const SEARCHES_MAX: usize = 5;
+/// CloudWatch's limit for the queries of an alarm.
+const SINGLE_QUERIES_MAX: usize = 20;
+/// The most periods that all steps of one evaluation may cover together, which bounds its time and memory.
+const WORK_MAX: i64 = 5_000_000;
+
+/// The times and the resolution at which samples are read.
+#[derive(Clone, Copy, Default)]
+pub struct Window {
+    pub start_s: i64,
+    pub end_s: i64,
+    pub resolution_s: i64,
+}
+
+/// The samples of one metric, or of all metrics that a search finds.
+struct Input {
+    /// `None` for a search.
+    id: Option<MetricId>,
+    search: String,
+    stat: Stat,
+    period_s: i64,
+    unit: Option<String>,
+}
+
+struct Step {
+    id: String,
+    expression: Expression,
+    is_metric: bool,
+    is_returned: bool,
+}
+
+/// Queries that are known to be valid.
+pub struct Plan {
+    inputs: Vec<Input>,
+    /// Each step comes after the steps that it refers to.
+    steps: Vec<Step>,
+}
+
+fn error_in(id: &str, why: &str) -> Exception {
+    validation(format!("Error in expression '{id}': {why}."))
+}
+
+impl Plan {
+    pub(super) fn new(queries: &[MetricQuery]) -> Result<Self, Exception> {
+        let mut plan = Self {
+            inputs: Vec::new(),
+            steps: Vec::new(),
+        };
+        let mut waiting = Vec::new();
+        for query in queries {
+            if queries.iter().filter(|it| it.id == query.id).count() > 1 {
+                return Err(validation(format!(
+                    "The Id {} is used more than once.",
+                    query.id
+                )));
+            }
+            let mut names = Vec::new();
+            let expression = plan.expression_of(query, &mut names)?;
+            let step = Step {
+                id: query.id.clone(),
+                expression,
+                is_metric: query.metric_stat.is_some(),
+                is_returned: query.return_data != Some(false),
+            };
+            waiting.push((step, names));
+        }
+        // Metrics come first, because `METRICS()` refers to all of them.
+        waiting.sort_by_key(|(step, _)| !step.is_metric);
+        while !waiting.is_empty() {
+            let is_known = |name: &String| plan.steps.iter().any(|it| it.id == *name);
+            let next = waiting
+                .iter()
+                .position(|(_, names)| names.iter().all(is_known));
+            let next = next.ok_or_else(|| {
+                error_in(
+                    &waiting[0].0.id,
+                    "it refers to an Id that no query has, or to itself",
+                )
+            })?;
+            plan.steps.push(waiting.remove(next).0);
+        }
+        Ok(plan)
+    }
+
+    /// Checks an alarm's expression without its other queries, each of which stands for one metric.
+    pub fn check_expression(text: &str) -> Result<(), Exception> {
+        let query = |value| {
+            serde_json::from_value::<MetricQuery>(value).map_err(|why| validation(why.to_string()))
+        };
+        let own = query(serde_json::json!({"Id": "expression", "Expression": text}))?;
+        let mut names = Vec::new();
+        Self::new(&[])?.expression_of(&own, &mut names)?;
+        let stat = serde_json::json!({"Metric": {"Namespace": "n", "MetricName": "m"}, "Period": 60, "Stat": "Sum"});
+        let mut queries = vec![own];
+        for name in std::collections::BTreeSet::from_iter(names)
+            .into_iter()
+            .chain(["anyOtherMetric".to_owned()])
+        {
+            queries.push(query(
+                serde_json::json!({"Id": name, "MetricStat": stat, "ReturnData": false}),
+            )?);
+        }
+        Self::new(&queries)?
+            .compute(&|_| Window::default(), &[])
+            .map(drop)
+    }
+
+    /// The plan of an alarm or a scaling policy. Exactly one query returns data, and its result is one time series.
+    pub fn single(queries: &[MetricQuery]) -> Result<Self, Exception> {
+        if queries.len() > SINGLE_QUERIES_MAX {
+            return Err(validation(format!(
+                "There can be at most {SINGLE_QUERIES_MAX} metrics and expressions."
+            )));
+        }
+        let plan = Self::new(queries)?;
+        let mut periods = plan
+            .inputs
+            .iter()
+            .map(|it| it.period_s)
+            .chain(queries.iter().filter_map(|it| it.period));
+        if plan.inputs.is_empty() || periods.any(|it| it != plan.period_s()) {
+            return Err(validation(
+                "There must be at least one metric, and all queries must have the same Period.",
+            ));
+        }
+        match plan.compute(&|_| Window::default(), &[])?[..] {
+            [(_, Value::Series(_))] => Ok(plan),
+            [(id, _)] => Err(error_in(
+                id,
+                "its result must be one time series. Combine several with a function such as SUM",
+            )),
+            _ => Err(validation(
+                "Exactly one element of the metrics list should return data.",
+            )),
+        }
+    }
+
+    fn expression_of(
+        &mut self,
+        query: &MetricQuery,
+        names: &mut Vec<String>,
+    ) -> Result<Expression, Exception> {
+        match (&query.metric_stat, &query.expression) {
+            (Some(stat), None) if query.period.is_none_or(|it| stat.period == Some(it)) => {
+                self.inputs.push(Input::of(stat)?);
+                Ok(Expression::Input(self.inputs.len() - 1))
+            }
+            (None, Some(text)) => {
+                let mut expression =
+                    Expression::parse(text).map_err(|why| error_in(&query.id, &why))?;
+                self.link(query, &mut expression, names)?;
+                Ok(expression)
+            }
+            _ => Err(validation(format!(
+                "The query {} needs either MetricStat or Expression. A Period beside MetricStat must be that of MetricStat.",
+                query.id
+            ))),
+        }
+    }
+
+    /// Turns the expression's searches into inputs, and collects the ids that it refers to.
+    fn link(
+        &mut self,
+        query: &MetricQuery,
+        expression: &mut Expression,
+        names: &mut Vec<String>,
+    ) -> Result<(), Exception> {
+        match expression {
+            Expression::Call(name, arguments) if name == "SEARCH" => {
+                if self.inputs.iter().filter(|it| it.id.is_none()).count() >= SEARCHES_MAX {
+                    return Err(validation(format!(
+                        "There can be at most {SEARCHES_MAX} searches."
+                    )));
+                }
+                self.inputs.push(Input::of_search(query, arguments)?);
+                *expression = Expression::Input(self.inputs.len() - 1);
+            }
+            Expression::Name(name) if !["REPEAT", "LINEAR"].contains(&name.as_str()) => {
+                names.push(name.clone());
+            }
+            other => other
+                .children()
+                .iter_mut()
+                .try_for_each(|it| self.link(query, it, names))?,
+        }
+        Ok(())
+    }
+
+    /// The period of the first metric.
+    pub fn period_s(&self) -> i64 {
+        self.inputs
+            .first()
+            .map_or(PERIOD_DEFAULT_S, |it| it.period_s)
+    }
+
+    /// Whether a sum or a count is among the statistics.
+    pub fn counts(&self) -> bool {
+        self.inputs.iter().any(|it| it.stat.counts())
+    }
+
+    /// The metrics that the queries name.
+    pub fn metrics(&self) -> impl Iterator<Item = &MetricId> {
+        self.inputs.iter().filter_map(|it| it.id.as_ref())
+    }
+
+    /// The samples to read. `window` gives the window for a period.
+    pub fn ranges(&self, window: &dyn Fn(i64) -> Window) -> Vec<SeriesRange> {
+        let range = |input: &Input| {
+            let Window {
+                start_s,
+                end_s,
+                resolution_s,
+            } = window(input.period_s);
+            SeriesRange {
+                key: input.id.as_ref().map(MetricId::key).unwrap_or_default(),
+                search: input.search.clone(),
+                resolution_s: resolution_s as u32,
+                start_s,
+                end_s,
+            }
+        };
+        self.inputs.iter().map(range).collect()
+    }
+
+    /// The values of a [single](Self::single) plan, by the start of their periods. `samples` answer its ranges.
+    pub fn values(&self, window: Window, samples: &[Samples]) -> BTreeMap<i64, f64> {
+        match self.compute(&|_| window, samples).unwrap_or_default().pop() {
+            Some((_, Value::Series(series))) => series.points,
+            _ => BTreeMap::new(),
+        }
+    }
+
+    /// The time series of each query that returns data, by its id. The flag says that the query's result is an array.
+    pub(super) fn results(
+        &self,
+        window: &dyn Fn(i64) -> Window,
+        samples: &[Samples],
+    ) -> Result<BTreeMap<&str, (Vec<TimeSeries>, bool)>, Exception> {
+        let results = self.compute(window, samples)?.into_iter();
+        let series = results.map(|(id, value)| match value {
+            Value::Series(one) => Ok((id, (vec![one], false))),
+            Value::Array(all) => Ok((id, (all, true))),
+            Value::Scalar(_) | Value::Word(_) => Err(error_in(
+                id,
+                "its result must be a time series. TIME_SERIES makes one of a number",
+            )),
+        });
+        series.collect()
+    }
+
+    fn compute(
+        &self,
+        window: &dyn Fn(i64) -> Window,
+        samples: &[Samples],
+    ) -> Result<Vec<(&str, Value)>, Exception> {
+        let mut evaluation = Evaluation {
+            plan: self,
+            window,
+            samples,
+            known: BTreeMap::new(),
+            work: 0,
+        };
+        for step in &self.steps {
+            let value = evaluation
+                .value(&step.expression)
+                .map_err(|why| error_in(&step.id, &why))?;
+            evaluation.known.insert(&step.id, value);
+        }
+        let returned = self.steps.iter().filter(|it| it.is_returned);
+        Ok(returned
+            .filter_map(|it| evaluation.known.remove_entry(it.id.as_str()))
+            .collect())
+    }
+}
+
+impl Input {
+    fn of(stat: &MetricStat) -> Result<Self, Exception> {
+        let id = MetricId::of_metric(&stat.metric);
+        Ok(Self {
+            stat: Stat::parse(&stat.stat)?.check_for(&id)?,
+            id: Some(id),
+            search: String::new(),
+            // The queries of a scaling policy have no period.
+            period_s: metric::check_period(stat.period.unwrap_or(PERIOD_DEFAULT_S))?,
+            unit: stat.unit.clone(),
+        })
+    }
+
+    fn of_search(query: &MetricQuery, arguments: &[Expression]) -> Result<Self, Exception> {
+        use Expression::{Number, Text};
+        let (search, stat, period_s) = match arguments {
+            [Text(search), Text(stat)] => (search, stat, query.period.unwrap_or(PERIOD_DEFAULT_S)),
+            [Text(search), Text(stat), Number(period_s)] => (search, stat, *period_s as i64),
+            _ => {
+                return Err(error_in(
+                    &query.id,
+                    "SEARCH needs a search, a statistic and optionally a period",
+                ));
+            }
+        };
+        Search::parse(search)
+            .map_err(|why| error_in(&query.id, &format!("the search is invalid: {why}")))?;
+        Ok(Self {
+            id: None,
+            search: search.clone(),
+            stat: Stat::parse(stat)?,
+            period_s: metric::check_period(period_s)?,
+            unit: None,
+        })
+    }
+}
+
+struct Evaluation<'p, 'a> {
+    plan: &'p Plan,
+    window: &'a dyn Fn(i64) -> Window,
+    samples: &'a [Samples],
+    known: BTreeMap<&'p str, Value>,
+    work: i64,
+}
+
+impl Evaluation<'_, '_> {
+    fn grid(&self, period_s: i64) -> Grid {
+        let Window { start_s, end_s, .. } = (self.window)(period_s);
+        Grid {
+            start_s,
+            end_s,
+            period_s,
+        }
+    }
+
+    fn value(&mut self, expression: &Expression) -> Result<Value, String> {
+        let value = match expression {
+            Expression::Number(number) => Value::Scalar(*number),
+            Expression::Text(text) => Value::Word(text.clone()),
+            Expression::Name(name) => self
+                .known
+                .get(name.as_str())
+                .cloned()
+                .unwrap_or_else(|| Value::Word(name.clone())),
+            Expression::Input(place) => self.input(*place),
+            Expression::Array(items) => {
+                let items = self.values(items)?;
+                if items
+                    .iter()
+                    .any(|it| matches!(it, Value::Scalar(_) | Value::Word(_)))
+                {
+                    return Err("an array can hold only time series".to_owned());
+                }
+                Value::Array(items.iter().flat_map(Value::series).cloned().collect())
+            }
+            Expression::Binary(operator, sides) => {
+                functions::apply(*operator, &self.value(&sides[0])?, &self.value(&sides[1])?)?
+            }
+            Expression::Call(name, arguments) => {
+                match (name.as_str(), &self.values(arguments)?[..]) {
+                    ("METRICS", []) => self.metrics(""),
+                    ("METRICS", [Value::Word(part)]) => self.metrics(part),
+                    (_, arguments) => {
+                        functions::call(name, arguments, self.grid(self.plan.period_s()))?
+                    }
+                }
+            }
+        };
+        let periods = value
+            .series()
+            .iter()
+            .map(|it| 1 + (it.grid.end_s - it.grid.start_s).max(0) / it.grid.period_s);
+        self.work += periods.sum::<i64>();
+        if self.work > WORK_MAX {
+            return Err(format!(
+                "the queries compute more than {WORK_MAX} values. Use a longer period or a shorter time range"
+            ));
+        }
+        Ok(value)
+    }
+
+    fn values(&mut self, expressions: &[Expression]) -> Result<Vec<Value>, String> {
+        expressions.iter().map(|it| self.value(it)).collect()
+    }
+
+    /// The metrics whose id contains `part`.
+    fn metrics(&self, part: &str) -> Value {
+        let steps = self
+            .plan
+            .steps
+            .iter()
+            .filter(|it| it.is_metric && it.id.contains(part));
+        let values = steps.filter_map(|it| self.known.get(it.id.as_str()));
+        Value::Array(values.flat_map(Value::series).cloned().collect())
+    }
+
+    fn input(&self, place: usize) -> Value {
+        let (input, none) = (&self.plan.inputs[place], Samples::default());
+        let grid = self.grid(input.period_s);
+        let series = |metric: Option<MetricId>, samples: &Samples| {
+            let periods = samples.periods(grid.start_s, grid.period_s, input.unit.as_deref());
+            let points = periods
+                .iter()
+                .filter_map(|it| Some((it.time_s, input.stat.of(it)?)));
+            TimeSeries {
+                metric,
+                grid,
+                points: points.collect(),
+            }
+        };
+        let samples = self.samples.get(place).unwrap_or(&none);
+        match &input.id {
+            Some(id) => Value::Series(series(Some(id.clone()), samples)),
+            None => Value::Array(
+                samples
+                    .matches
+                    .iter()
+                    .map(|(key, it)| series(serde_json::from_str(key).ok(), it))
+                    .collect(),
+            ),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The distribution of a metric's values, from which percentiles are computed. It is a DDSketch: each bin counts the values that are
+//! within 2 % of the bin's value.
+//!
+//! The library maps values to bins. Its own store is dense and has no weights, so the bins are kept here, sorted by key.
+
+use std::sync::LazyLock;
+
+use sketches_ddsketch::Config;
+
+use crate::monitoring::Bin;
+
+/// Beyond this, the lowest bins are merged. That keeps high percentiles exact, and covers values within a factor of 160.
+pub const BINS_MAX: usize = 128;
+
+static MAPPING: LazyLock<Config> =
+    LazyLock::new(|| Config::new(0.02, BINS_MAX as u32, f64::MIN_POSITIVE));
+
+/// The bin for `count` samples of a value. As in CloudWatch, negative values have no percentiles.
+#[must_use]
+pub fn bin(value: f64, count: f64) -> Option<Bin> {
+    (value >= 0.0).then(|| Bin {
+        key: MAPPING.key(value),
+        count: count as f32,
+    })
+}
+
+/// Adds a bin's count to a distribution.
+pub fn add(bins: &mut Vec<Bin>, bin: Bin) {
+    match bins.binary_search_by_key(&bin.key, |it| it.key) {
+        Ok(place) => bins[place].count += bin.count,
+        Err(0) if bins.len() >= BINS_MAX => bins[0].count += bin.count,
+        Err(place) if bins.len() >= BINS_MAX => {
+            let lowest = std::mem::replace(&mut bins[0], bin);
+            bins[..place].rotate_left(1);
+            bins[0].count += lowest.count;
+        }
+        Err(place) => bins.insert(place, bin),
+    }
+}
+
+/// The lowest value that at least `percent` of the samples do not exceed. `None` for an empty distribution.
+#[must_use]
+pub fn percentile(bins: &[Bin], percent: f64) -> Option<f64> {
+    let rank = bins.iter().map(|it| f64::from(it.count)).sum::<f64>() * percent / 100.0;
+    let mut seen = 0.0;
+    let found = bins.iter().find(|it| {
+        seen += f64::from(it.count);
+        seen >= rank
+    });
+    found.or(bins.last()).map(|it| MAPPING.value(it.key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn high_percentiles_stay_within_two_percent_of_a_wide_distribution() {
+        let mut bins = Vec::new();
+        for value in (0..100_000).map(|it| it * 7919 % 100_000) {
+            add(&mut bins, bin(f64::from(value), 1.0).unwrap());
+        }
+        assert_eq!(bins.len(), BINS_MAX);
+        assert!(bins.is_sorted_by_key(|it| it.key));
+        for percent in [10.0, 50.0, 95.0, 99.9, 100.0] {
+            let error = percentile(&bins, percent).unwrap() / (percent * 1000.0) - 1.0;
+            assert!(error.abs() <= 0.0201, "p{percent}: {error}");
+        }
+        assert_eq!(percentile(&[bin(0.0, 3.0).unwrap()], 50.0), Some(0.0));
+    }
+}
