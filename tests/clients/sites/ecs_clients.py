@@ -10,7 +10,19 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from unittest.mock import MagicMock
 
-from machines import BUSYBOX, HOME, OFFICE, Machine, boto3, found, main, office, read_log, token, until
+from machines import (
+    BUSYBOX,
+    HOME,
+    OFFICE,
+    Machine,
+    boto3,
+    found,
+    main,
+    office,
+    read_log,
+    token,
+    until,
+)
 
 REPOSITORY = pathlib.Path(__file__).parents[3]
 NETWORK = {"awsvpcConfiguration": {"subnets": ["subnet-0123456789abcdef0"]}}

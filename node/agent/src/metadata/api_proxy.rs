@@ -168,7 +168,7 @@ pub(super) async fn forward(
     let mut client = TaskApiClient::new(wire).max_decoding_message_size(REPLY_MAX_BYTES);
     let reply = tokio::select! {
         reply = client.forward(call) => reply.map_err(|status| status.message().to_owned()),
-        _ = contact.changed() => Err("the agent has changed to another node".to_owned()),
+        _ = contact.changed() => Err("the agent's connection to its node has ended".to_owned()),
     };
     if reply.is_err() {
         nodes.wire.lock().await.take();

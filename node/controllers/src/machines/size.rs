@@ -149,7 +149,7 @@ pub(super) fn scale(
         [missing, starting, running],
     );
     let figures = match policy.fixed_size {
-        Some(size) => format!("the desired capacity is {size}"),
+        Some(size) => format!("the desired capacity of {} is {size}", policy.group),
         None => format!(
             "{} instances are busy, waiting tasks need {} more, and targetCapacity is {}",
             pool.busy, pool.needed, policy.target_percent

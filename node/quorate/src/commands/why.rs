@@ -114,6 +114,12 @@ fn head(answer: &admin::Placement) -> String {
             short(&answer.service_arn)
         );
     }
+    if answer.container_instance_arn.is_empty() {
+        return format!(
+            "task {} ({definition}) has no instance\n",
+            short(&answer.task_arn)
+        );
+    }
     format!(
         "task {} ({definition}) is on {}\n",
         short(&answer.task_arn),

@@ -70,7 +70,7 @@ To add a machine, run `quorate token create --cluster {}`, and then on the machi
             return None;
         };
         Some(Item::new(
-            Kind::Fleet,
+            Kind::Group,
             scaled.name,
             Condition::warning("Too few machines", detail),
         ))

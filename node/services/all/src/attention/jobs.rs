@@ -27,7 +27,7 @@ fn condition(cx: &Context<'_>, oldest: &WaitingTask, count: usize) -> Condition 
     let waited_ms = cx.now.since_ms(oldest.created_at);
     let detail = format!(
         "Tasks that wait for capacity: {count}. The oldest is of {}, has waited {}, and needs {}. It is stopped after {} of waiting. \
-         To see what each machine lacks: quorate why {} --cluster {}",
+         To see which resource each machine lacks: quorate why {} --cluster {}",
         oldest.new.wish.definition,
         span(waited_ms),
         oldest.new.size(),

@@ -66,11 +66,13 @@ pub enum Kind {
     Project,
     /// The standalone tasks of a cluster that wait for capacity.
     Job,
+    /// An Auto Scaling group.
+    Group,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Node,
         Self::Fleet,
         Self::Service,
@@ -87,6 +89,7 @@ impl Kind {
         Self::Notification,
         Self::Project,
         Self::Job,
+        Self::Group,
     ];
 
     /// Its name in responses and in the metric's label.
@@ -109,6 +112,7 @@ impl Kind {
             Self::Notification => "notification",
             Self::Project => "project",
             Self::Job => "job",
+            Self::Group => "auto-scaling-group",
         }
     }
 
@@ -127,6 +131,7 @@ impl Kind {
             Self::Notification => ("quorate", "DescribeAlerts"),
             Self::Project => ("quorate", "DescribeProjects"),
             Self::Job => ("ecs", "DescribeTasks"),
+            Self::Group => ("autoscaling", "DescribeAutoScalingGroups"),
             Self::Policy => ("iam", "ListPolicies"),
         }
     }
@@ -249,19 +254,23 @@ pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<
         .take(ITEMS_MAX)
         .map(|item| item.render())
         .collect();
-    let (service, operation) = Kind::Backup.operation();
-    let sees_backups = access::checker(cx, crate::find(service, operation)?)(&|| json!({}));
+    let mut hints = Vec::new();
+    for (kind, of_kind) in [
+        (Kind::Backup, backups::hints(cx)),
+        (Kind::Group, instances::hints(cx)),
+    ] {
+        let (service, operation) = kind.operation();
+        if access::checker(cx, crate::find(service, operation)?)(&|| json!({})) {
+            hints.extend(of_kind);
+        }
+    }
     let (service, operation) = Kind::Job.operation();
     let sees_job = access::checker(cx, crate::find(service, operation)?);
     let mut queues = jobs::items(cx);
     queues.retain(|it| !it.condition.needs_attention && sees_job(&|| it.request()));
     Ok(json_body(&admin::Attention {
         queues: queues.iter().take(ITEMS_MAX).map(Item::render).collect(),
-        hints: if sees_backups {
-            [backups::hints(cx), instances::hints(cx)].concat()
-        } else {
-            Vec::new()
-        },
+        hints,
         items: shown,
         total: visible.len(),
     }))

@@ -139,9 +139,11 @@ fn resource(kind: &str, resource: &Resource<'_>) -> Report {
                 .iter()
                 .any(|value| pattern.is_match(value) != *is_negated),
         };
-        if holds {
+        // A state shows the result already.
+        if holds && (resource.is_new || rule.verdict != Verdict::NotChecked) {
             report.add(rule.path, rule.verdict, rule.note);
         } else if rule.verdict == Verdict::Refused
+            && rule.path.ends_with("arn")
             && resource.is_set_later(rule.path)
             && resource.texts(rule.path).is_empty()
         {
@@ -217,9 +219,13 @@ fn add_by_content(report: &mut Report, kind: &str, resource: &Resource<'_>) {
 "ecs_task_definition" => definition::add_of_terraform(report, values),
 "data.ssm_parameter" if text(&values["name"]).starts_with("/aws/service/") && ssm::public::value(text(&values["name"])).is_none() => report.add("name", Verdict::Refused, "The only public parameters are those of Fluent Bit and of the ECS-optimized image."),
 "cloudwatch_metric_alarm" => {
-            for why in resource.texts("metric_query.expression").iter().filter_map(|it| cloudwatch::math::Plan::check_expression(it).err()) {
-                report.add("metric_query.expression", Verdict::Refused, why.message());
+            let id = cloudwatch::metric::MetricId::new(text(&values["namespace"]), text(&values["metric_name"]), &[]);
+            if resource.sets("extended_statistic", false) && !id.has_percentiles() {
+                report.add("extended_statistic", Verdict::Refused, format!("{} has no percentiles. Use Maximum or Average.", id.name()));
             }
+            for why in resource.texts("metric_query.expression").iter().filter_map(|it| cloudwatch::math::Plan::check_expression(it).err()) {
+                report.add("metric_query.expression", Verdict::Refused, why.message().replace(" 'expression'", ""));
+}
 if let Some(name) = values["metric_name"].as_str() && !cloudwatch::is_published(text(&values["namespace"]), name) {
 (report.verdict, report.note) = (report.verdict.max(Verdict::NoEffect), format!("Nothing here publishes {name} in {}, so the alarm gets no data.", text(&values["namespace"])));
 }

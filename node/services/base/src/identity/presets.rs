@@ -57,6 +57,7 @@ const OTHER_SERVICE_READS: &[&str] = &[
     "acm:List*",
     "application-autoscaling:Describe*",
     "application-autoscaling:List*",
+    "autoscaling:Describe*",
     "events:Describe*",
     "events:List*",
     "quorate:DescribeSchedules",

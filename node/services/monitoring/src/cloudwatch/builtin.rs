@@ -122,7 +122,7 @@ impl Points {
                 self.add(
                     (ECS, name, "Percent"),
                     dimensions,
-                    metric::sample(now_s, percent, weight),
+                    metric::binned_sample(now_s, percent, weight),
                 );
             }
         };

@@ -49,6 +49,14 @@ impl MetricId {
         Self::new(namespace, name, &metric.dimensions)
     }
 
+    pub fn has_percentiles(&self) -> bool {
+        let is_builtin = (self.0.starts_with(BUILTIN_PREFIX) || self.0 == INSIGHTS)
+            && super::is_published(&self.0, &self.1);
+        !is_builtin
+            || ["TargetResponseTime", "CPUUtilization", "MemoryUtilization"]
+                .contains(&self.1.as_str())
+    }
+
     pub fn namespace(&self) -> &str {
         &self.0
     }
@@ -105,14 +113,9 @@ impl Stat {
 
     /// Rejects a percentile of a metric that Quorate publishes without its distribution.
     pub(super) fn check_for(self, id: &MetricId) -> Result<Self, Exception> {
-        let is_builtin = id.0.starts_with(BUILTIN_PREFIX) || id.0 == INSIGHTS;
-        if matches!(self, Self::Percentile(_))
-            && is_builtin
-            && super::is_published(&id.0, &id.1)
-            && id.1 != "TargetResponseTime"
-        {
+        if matches!(self, Self::Percentile(_)) && !id.has_percentiles() {
             return Err(invalid(format!(
-                "{} has no percentiles. Only TargetResponseTime and custom metrics have them. Use Maximum or Average.",
+                "{} has no percentiles. Only TargetResponseTime, CPUUtilization, MemoryUtilization and custom metrics have them. Use Maximum or Average.",
                 id.1
             )));
         }

@@ -99,10 +99,9 @@ impl Plan {
                 .iter()
                 .position(|(_, names)| names.iter().all(is_known));
             let next = next.ok_or_else(|| {
-                error_in(
-                    &waiting[0].0.id,
-                    "it refers to an Id that no query has, or to itself",
-                )
+                let (step, names) = &waiting[0];
+let name = names.iter().find(|it| !is_known(it)).map_or("", String::as_str);
+error_in(&step.id, &format!("it refers to {name}, but no query has that Id, or the queries refer to each other"))
             })?;
             plan.steps.push(waiting.remove(next).0);
         }
@@ -172,6 +171,10 @@ impl Plan {
                 self.inputs.push(Input::of(stat)?);
                 Ok(Expression::Input(self.inputs.len() - 1))
             }
+            (None, Some(text)) if text.trim_start().starts_with("SELECT ") => Err(error_in(
+                &query.id,
+                "SQL queries are not supported. Use SEARCH",
+            )),
             (None, Some(text)) => {
                 let mut expression =
                     Expression::parse(text).map_err(|why| error_in(&query.id, &why))?;
@@ -269,7 +272,7 @@ impl Plan {
             Value::Array(all) => Ok((id, (all, true))),
             Value::Scalar(_) | Value::Word(_) => Err(error_in(
                 id,
-                "its result must be a time series. TIME_SERIES makes one of a number",
+                "its result must be a time series. To turn a number into a time series, use TIME_SERIES",
             )),
         });
         series.collect()
