@@ -115,7 +115,7 @@ async fn a_revision_that_burns_cpu_is_rolled_back_and_its_metrics_survive_every_
 }
 
 #[tokio::test]
-async fn a_node_is_ready_only_when_it_has_the_history_of_the_others() {
+async fn a_node_is_ready_only_when_it_has_the_history_of_the_others_and_keeps_it_on_disk() {
     let mut cluster = TestCluster::start(|options| options.agents = 0).await;
     let point = json!({"Namespace": "shop", "MetricData": [{"MetricName": "orders", "Value": 7}]});
     let ecs = cluster.ecs(&["n1"]);
@@ -141,6 +141,11 @@ async fn a_node_is_ready_only_when_it_has_the_history_of_the_others() {
     })
     .await;
 
+    let directory = cluster
+        .member("n1")
+        .expect("a member")
+        .data_dir(cluster.directory());
+    std::fs::remove_file(directory.join("metrics")).expect("the node has stored its metrics");
     for node in ["n2", "n3"] {
         cluster.pause(node).expect("the node pauses");
     }
@@ -158,6 +163,16 @@ async fn a_node_is_ready_only_when_it_has_the_history_of_the_others() {
     .await;
     assert_eq!(series(&first).await.as_deref(), Some("1"));
     cluster.resume("n3").expect("the node resumes");
+
+    cluster.stop("n1").expect("the node stops");
+    for node in ["n2", "n3"] {
+        cluster.kill(node).expect("the node dies");
+    }
+    cluster.start("n1").expect("the node starts");
+    eventually("the node has read its file", LIMIT, || async {
+        series(&first).await.filter(|count| count == "1")
+    })
+    .await;
 }
 
 #[tokio::test]

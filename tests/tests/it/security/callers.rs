@@ -23,7 +23,8 @@ use tonic::{Code, Request, Status};
 use super::{Site, text};
 
 const JOINING: &str = "CertifyAgent InviteNode Join";
-const OF_AGENTS: &str = "Session Attach Listen Report Ship Pull List Read Write Remove SetAside";
+const OF_AGENTS: &str =
+    "Session Attach Listen Report Ship Pull List Read Write Remove SetAside Forward";
 
 /// The path of every RPC that the protocol files define.
 fn rpcs() -> Vec<String> {

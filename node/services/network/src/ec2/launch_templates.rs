@@ -222,6 +222,11 @@ pub(super) fn create_version(
     changes: &mut Changes,
 ) -> Result<CreateLaunchTemplateVersionResult, Exception> {
     let _ = request.client_token;
+    if request.launch_template_data.is_empty() && request.source_version.given().is_none() {
+        return Err(Exception::invalid_parameter(
+            "A version needs LaunchTemplateData with at least one member, or a SourceVersion.",
+        ));
+    }
     let mut template = find(
         cx,
         request.launch_template_id.given(),
