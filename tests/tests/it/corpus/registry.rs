@@ -52,7 +52,9 @@ fn form(case: &Case) -> Option<String> {
                 Value::Array(_) | Value::Object(_) => None,
                 _ => Some(format!("{name}={value}")),
             });
-    let is_invalid = case.error == INVALID || !case.what.contains("for a string");
+    // A form has no types, so a value of another JSON type is valid text for a string, and may be valid for a blob.
+    let is_text = case.what.contains("for a string") || case.what.contains("for a blob");
+    let is_invalid = case.error == INVALID || !is_text;
     Some(pairs.collect::<Option<Vec<_>>>()?.join("&")).filter(|_| {
         is_invalid && !case.what.contains("for a list") && !case.what.contains("for a map")
     })
