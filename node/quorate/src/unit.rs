@@ -55,6 +55,11 @@ impl Unit {
         Path::new(PACKAGED_SETTINGS).join(self.file_name)
     }
 
+    /// [`Self::default_file`], if that file exists.
+    pub(crate) fn existing_file(&self) -> Option<PathBuf> {
+        Some(self.default_file()).filter(|file| file.exists())
+    }
+
     pub(crate) fn file_in(&self, data_dir: &Path) -> PathBuf {
         data_dir.join(self.file_name)
     }

@@ -32,6 +32,16 @@ pub fn read<T: DeserializeOwned + Default>(mut json: Value) -> serde_json::Resul
     serde_json::from_value(json)
 }
 
+impl ecs::Attribute {
+    /// The name of the attribute that a task has while its instance does not report.
+    pub const LOST: &str = "quorate.lost";
+
+    /// Whether this attribute marks a lost task.
+    pub fn is_lost(&self) -> bool {
+        self.name == Self::LOST
+    }
+}
+
 impl ecs::Task {
     /// Its address in the task network.
     pub fn address(&self) -> Option<&str> {

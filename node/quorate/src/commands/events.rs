@@ -170,7 +170,7 @@ fn of_task(detail: &Detail) -> String {
     if last != desired {
         parts.push(format!("desired {desired}"));
     }
-    if detail.attributes.iter().any(|it| it.name == "quorate.lost") {
+    if detail.attributes.iter().any(ecs::Attribute::is_lost) {
         parts.push("lost".to_owned());
     }
     let health = detail.health_status.clone();

@@ -53,10 +53,11 @@ pub(crate) struct Report {
 }
 
 pub(crate) async fn report(args: &DoctorArgs) -> Report {
-    let existing = |unit: Unit| Some(unit.default_file()).filter(|path| path.exists());
     let facts = facts::read(
-        args.config.clone().or_else(|| existing(Unit::AGENT)),
-        args.node_config.clone().or_else(|| existing(Unit::SERVER)),
+        args.config.clone().or_else(|| Unit::AGENT.existing_file()),
+        args.node_config
+            .clone()
+            .or_else(|| Unit::SERVER.existing_file()),
     )
     .await;
     Report {

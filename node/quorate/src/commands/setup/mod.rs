@@ -364,7 +364,7 @@ pub(crate) async fn init(args: InitArgs) -> Result<(), Failure> {
 
 /// `init` on an agent's machine is usually meant to be `join`. It warns, and at a terminal it asks.
 fn confirm_beside_agent() -> Result<(), Failure> {
-    let file = Some(Unit::AGENT.default_file()).filter(|file| file.exists());
+    let file = Unit::AGENT.existing_file();
     let settings = agent::settings(Given::here(&serde_json::Map::new(), file));
     let nodes = settings
         .map(|(config, ..)| quorate_agent::first_nodes(&config))

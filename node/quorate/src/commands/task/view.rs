@@ -38,7 +38,7 @@ pub(super) fn tasks_table(tasks: &[WithJson<ecs::Task>]) -> String {
             task.desired_status,
             short(&task.container_instance_arn),
             ports(task),
-            match task.attributes.iter().any(|one| one.name == "quorate.lost") {
+            match task.attributes.iter().any(ecs::Attribute::is_lost) {
                 true => "lost: its instance does not report",
                 false => &task.stopped_reason,
             },

@@ -215,7 +215,8 @@ fn attributes<'a>(task: &'a Task, instance: &'a Instance) -> Vec<AttributeJson<'
         .chain(groups)
         .map(|(name, value)| (name, value.as_str()))
         .chain(
-            (task.lost_at.is_some() && task.holds_resources()).then_some(("quorate.lost", "true")),
+            (task.lost_at.is_some() && task.holds_resources())
+                .then_some((quorate_responses::ecs::Attribute::LOST, "true")),
         )
         .map(|(name, value)| AttributeJson { name, value })
         .collect()
