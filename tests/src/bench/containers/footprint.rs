@@ -50,30 +50,42 @@ fn usage(names: &[&str]) -> Result<(f64, f64)> {
     Ok(each.fold((0.0, 0.0), |sum, one| (sum.0 + one.0, sum.1 + one.1)))
 }
 
-/// Returns the CPU use and then the memory of the orchestrator, followed by the same two figures for the engine. Swarm is a part
-/// of the engine, so it has only the engine's figures.
-async fn measure(options: &Options, who: &str, state: &str) -> Result<Vec<Figure>> {
+/// What an orchestrator and the engine use in one state. CPU use is in percent of a core.
+struct Footprint {
+    own_cpu: f64,
+    engine_cpu: f64,
+    figures: Vec<Figure>,
+}
+
+/// Swarm is a part of the engine, so it has only the engine's figures.
+async fn measure(options: &Options, who: &str, state: &str) -> Result<Footprint> {
     let span = Duration::from_secs(if options.quick { 15 } else { 60 });
     sleep(span).await;
-    let before = [usage(&[who])?, usage(&ENGINE)?];
+    let (own_before, engine_before) = (usage(&[who])?.0, usage(&ENGINE)?.0);
     sleep(span).await;
-    let parts = ["own", "the engine's"]
+    let ((own_ticks, own_memory), (engine_ticks, engine_memory)) =
+        (usage(&[who])?, usage(&ENGINE)?);
+    let own_cpu = (own_ticks - own_before) / span.as_secs_f64();
+    let engine_cpu = (engine_ticks - engine_before) / span.as_secs_f64();
+    let parts = [
+        ("own", own_cpu, own_memory),
+        ("the engine's", engine_cpu, engine_memory),
+    ];
+    let figures = parts
         .into_iter()
-        .zip(before)
-        .zip([usage(&[who])?, usage(&ENGINE)?])
-        .filter(|(_, now)| now.1 > 0.0);
-    Ok(parts
-        .flat_map(|((whose, before), now)| {
+        .filter(|(_, _, memory)| *memory > 0.0)
+        .flat_map(|(whose, cpu, memory)| {
             [
-                Figure::new(
-                    format!("{who}, {state}: {whose} CPU"),
-                    (now.0 - before.0) / span.as_secs_f64(),
-                    "% core",
-                ),
-                Figure::new(format!("{who}, {state}: {whose} memory"), now.1, "MiB"),
+                Figure::new(format!("{who}, {state}: {whose} CPU"), cpu, "% core"),
+                Figure::new(format!("{who}, {state}: {whose} memory"), memory, "MiB"),
             ]
         })
-        .collect())
+        .collect();
+    Ok(Footprint {
+        own_cpu,
+        engine_cpu,
+        figures,
+    })
 }
 
 /// Runs the benchmark, and returns whether every goal is met.
@@ -86,41 +98,44 @@ pub async fn footprint(options: &Options) -> Result<bool> {
     );
     let swarm = Swarm::start(&engine).await?;
     let of_swarm = async {
-        let mut figures = measure(options, "swarm", "idle").await?;
+        let idle = measure(options, "swarm", "idle").await?;
         swarm.create(NAME, TASKS).await?;
-        figures.extend(measure(options, "swarm", &busy).await?);
-        swarm.delete(NAME).await.map(|()| figures)
+        let with_tasks = measure(options, "swarm", &busy).await?;
+        swarm.delete(NAME).await.map(|()| [idle, with_tasks])
     }
     .await;
     swarm.end().await?;
 
     let nomad = Nomad::start().await?;
-    let mut of_nomad = measure(options, "nomad", "idle").await?;
+    let nomad_idle = measure(options, "nomad", "idle").await?;
     nomad.create(NAME, TASKS).await?;
-    of_nomad.extend(measure(options, "nomad", &busy).await?);
+    let nomad_with_tasks = measure(options, "nomad", &busy).await?;
     nomad.delete(NAME).await?;
     none_left(&engine, "nomad", nomad::LABEL).await?;
     drop(nomad);
 
     let quorate = Quorate::start(options, true).await?;
-    let mut figures = measure(options, "quorate", "idle").await?;
+    let idle = measure(options, "quorate", "idle").await?;
     quorate.create(NAME, TASKS).await?;
     let with_tasks = measure(options, "quorate", &busy).await?;
-    let cpu_with_engine = with_tasks.iter().step_by(2).map(|it| it.value).sum();
-    figures.extend(with_tasks);
     quorate.delete(NAME).await?;
     none_left(&engine, "quorate", quorate.label()).await?;
 
-    let idle_ratio = figures[0].value / of_nomad[0].value;
+    let idle_ratio = idle.own_cpu / nomad_idle.own_cpu;
     let goals = [
         Figure::new("idle CPU, over Nomad's", idle_ratio, "").at_most(1.0),
         Figure::new(
             format!("CPU with {busy}, with the engine"),
-            cpu_with_engine,
+            with_tasks.own_cpu + with_tasks.engine_cpu,
             "% core",
         )
         .at_most(1.5),
     ];
-    figures.extend(of_nomad.into_iter().chain(of_swarm?).chain(goals));
+    let figures: Vec<Figure> = [idle, with_tasks, nomad_idle, nomad_with_tasks]
+        .into_iter()
+        .chain(of_swarm?)
+        .flat_map(|it| it.figures)
+        .chain(goals)
+        .collect();
     Ok(conclude(NAME, &figures, options))
 }
