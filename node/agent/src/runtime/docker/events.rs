@@ -31,7 +31,7 @@ impl Docker {
             while let Some(Ok(event)) = events.next().await {
                 if let Some(id) = event.actor.as_ref().and_then(|it| it.id.as_ref()) {
                     match event.action.as_deref() {
-                        Some("die") => _ = self.maybe_exited.lock().insert(id.clone()),
+                        Some("die") => self.note_possible_exit(id),
                         Some("destroy") => _ = self.maybe_exited.lock().remove(id),
                         _ => {}
                     }

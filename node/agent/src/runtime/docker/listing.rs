@@ -6,7 +6,8 @@ use futures::StreamExt as _;
 
 use super::api::{
     ContainerState, ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum,
-    ListContainersOptionsBuilder, LogsOptionsBuilder, failed, is_status,
+    EngineError, ListContainersOptions, ListContainersOptionsBuilder, LogsOptionsBuilder, failed,
+    is_status,
 };
 use super::{Docker, health, labels};
 use crate::clock;
@@ -31,8 +32,16 @@ impl Docker {
             .all(true)
             .filters(&filters)
             .build();
-        let summaries = self.engine.list_containers(Some(options)).await;
-        let mut summaries = summaries.map_err(failed("list containers"))?;
+        let summaries = self.corrected_list(options).await;
+        summaries.map_err(failed("list containers"))
+    }
+
+    /// The engine's list of containers, with the exits that it has missed.
+    pub(super) async fn corrected_list(
+        &self,
+        options: ListContainersOptions,
+    ) -> Result<Vec<ContainerSummary>, EngineError> {
+        let mut summaries = self.engine.list_containers(Some(options)).await?;
         for summary in &mut summaries {
             if summary.state != Some(ContainerSummaryStateEnum::EXITED)
                 && summary.state != Some(ContainerSummaryStateEnum::REMOVING)
@@ -45,18 +54,24 @@ impl Docker {
         Ok(summaries)
     }
 
+    pub(super) fn note_possible_exit(&self, id: &str) {
+        *self.maybe_exited.lock().entry(id.to_owned()).or_default() += 1;
+    }
+
     /// Whether a container has exited although the list does not say so. The engine updates its list only after it has saved the
     /// container's state. After a full disk, the list therefore keeps an earlier state, such as running or created. An inspection
     /// shows the true state.
     async fn has_exited_unlisted(&self, id: &str) -> bool {
-        // Remove the id before the inspection, so that an event during the inspection is not lost.
-        if !self.maybe_exited.lock().remove(id) {
+        let Some(noted) = self.maybe_exited.lock().get(id).copied() else {
             return false;
-        }
+        };
         let found = self.engine.inspect_container(id, None).await;
         let status = found.ok().and_then(|it| it.state?.status);
-        if status != Some(ContainerStateStatusEnum::RUNNING) {
-            self.maybe_exited.lock().insert(id.to_owned());
+        let mut maybe_exited = self.maybe_exited.lock();
+        // A higher count means that the container may have exited during the inspection.
+        if status == Some(ContainerStateStatusEnum::RUNNING) && maybe_exited.get(id) == Some(&noted)
+        {
+            maybe_exited.remove(id);
         }
         status == Some(ContainerStateStatusEnum::EXITED)
     }

@@ -115,8 +115,8 @@ pub(crate) struct Docker {
     networks: Semaphore,
     /// Cached inspection results, by container id.
     inspected: Mutex<BTreeMap<String, Inspected>>,
-    /// The ids of the containers that have died or were signalled. See [`Self::has_exited_unlisted`].
-    maybe_exited: parking_lot::Mutex<BTreeSet<String>>,
+    /// How often each container has died or was signalled since it was last seen running. See [`Self::has_exited_unlisted`].
+    maybe_exited: parking_lot::Mutex<BTreeMap<String, u64>>,
     /// `None` until the engine has been quiet once.
     count: parking_lot::Mutex<Option<quiet::Count>>,
 }
@@ -358,7 +358,7 @@ impl Runtime for Docker {
                 }
             },
         };
-        self.maybe_exited.lock().insert(runtime_id.to_owned());
+        self.note_possible_exit(runtime_id);
         let options = KillContainerOptionsBuilder::default().signal(&name).build();
         absent_is_fine(self.engine.kill_container(runtime_id, Some(options)).await)
             .map_err(failed("signal a container"))

@@ -199,7 +199,7 @@ impl Docker {
         let options = ListContainersOptionsBuilder::default()
             .all(true)
             .filters(&filters);
-        let users = self.engine.list_containers(Some(options.build())).await;
+        let users = self.corrected_list(options.build()).await;
         for user in users.map_err(failed("list containers"))? {
             if let (Some(id), Some(ContainerSummaryStateEnum::EXITED)) = (&user.id, user.state) {
                 self.remove(id).await?;

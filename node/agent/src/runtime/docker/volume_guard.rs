@@ -71,7 +71,7 @@ impl Docker {
         volume: &EngineVolume,
     ) -> Result<Vec<String>, EngineError> {
         let options = ListContainersOptionsBuilder::default().all(true).build();
-        let mut writers = self.engine.list_containers(Some(options)).await?;
+        let mut writers = self.corrected_list(options).await?;
         writers.retain(|it| can_write(it, volume));
         let (tasks, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(|one| {
             let tag = one.labels.as_ref().and_then(labels::tag);
