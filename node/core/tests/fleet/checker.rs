@@ -6,7 +6,9 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 use quorate_core::command::ServiceStep;
 use quorate_core::documents::{Controller, Scheduling};
-use quorate_core::state::{DesiredStatus, Rollout, Service, ServiceStatus, Task, TaskStatus};
+use quorate_core::state::{
+    DesiredStatus, Instance, InstanceStatus, Rollout, Service, ServiceStatus, Task, TaskStatus,
+};
 use quorate_core::{Command, Millis, State};
 
 /// As in ECS, a task without a health check is healthy after running this long.
@@ -50,7 +52,10 @@ pub(super) fn check(before: &State, after: &State, command: &Command) -> Result<
         .iter()
         .any(|stop| is_healthy(now, before.task(&stop.task).unwrap()));
     if ends_healthy {
-        let least = (desired * spec.minimum_percent).div_ceil(100);
+        let mut least = (desired * spec.minimum_percent).div_ceil(100);
+        if spec.scheduling == Scheduling::Daemon {
+            least = daemon_minimum(after, service, least);
+        }
         prop_assert!(
             healthy >= least,
             "{} healthy of at least {}: {:?}",
@@ -64,6 +69,24 @@ pub(super) fn check(before: &State, after: &State, command: &Command) -> Result<
         prop_assert!(all <= most, "{} tasks of at most {}: {:?}", all, most, step);
     }
     check_protection(before, now, step)
+}
+
+/// Applies the manual's two rules for daemons. Below 100 %, at least one instance may change. A disconnected instance counts as
+/// healthy.
+fn daemon_minimum(state: &State, service: &Service, mut least: u64) -> u64 {
+    if service.spec.minimum_percent < 100 {
+        least = least.min(service.spec.desired_count.saturating_sub(1));
+    }
+    let has_healthy_task = |instance: &Instance| {
+        members(state, service)
+            .any(|task| task.instance == instance.id && is_healthy(state.now(), task))
+    };
+    let uncounted = state.instances().filter(|instance| {
+        instance.status == InstanceStatus::Active
+            && !instance.connected
+            && !has_healthy_task(instance)
+    });
+    least.saturating_sub(uncounted.count() as u64)
 }
 
 fn check_protection(before: &State, now: Millis, step: &ServiceStep) -> Result<(), TestCaseError> {
