@@ -54,6 +54,30 @@ fn edits_that_hide_data_stop_before_and_after_down() {
 }
 
 #[test]
+fn a_removed_service_that_returns_does_not_hide_the_data_of_its_successor() {
+    let mut site = Site::new();
+    let old = up(
+        "/shop",
+        &[plain("web"), database("db", "shop_old", "/data")],
+    );
+    let new = up(
+        "/shop",
+        &[plain("web"), database("store", "shop_new", "/data")],
+    );
+    let why = "stays in the volume shop_new";
+    site.apply(&old);
+    site.apply(&with(new.clone(), "acceptRisks", json!(true)));
+    assert_eq!(site.plan(&new).risks, [""; 0]);
+    site.assert_stops(&json!({"name": "shop", "action": "rollback"}), why);
+    site.assert_stops(&old, why);
+    site.apply(&down());
+    site.assert_stops(&old, why);
+    assert_eq!(site.plan(&new).risks, [""; 0]);
+    site.apply(&with(old.clone(), "acceptRisks", json!(true)));
+    assert_eq!(site.plan(&old).risks, [""; 0]);
+}
+
+#[test]
 fn a_value_in_use_is_not_blanked() {
     let mut site = Site::new();
     let file = |checkout: &str, value: &str, variable: &str| {

@@ -175,19 +175,36 @@ impl Pass<'_> {
             paths.is_some_and(|[new, old]| new == old)
                 && unwritten_seed(state, cluster, &old.source).is_some()
         };
+        let recent = self.recent_mounts();
         let with_data = before
             .iter()
             .filter(|it| it.storage == Storage::Outside || has_data(state, cluster, &it.source));
         with_data
             .filter(|old| !is_untouched(old) && !becomes_copy(old))
             .filter_map(|old| {
-                mounts::hidden(
-                    old,
-                    before,
-                    &wanted,
-                    containers.contains(old.container.as_str()),
-                )
+                let is_kept = containers.contains(old.container.as_str());
+                // A service that an earlier version removed counts as new when it returns in place of `old`.
+                let known = match !is_kept && recent.contains(old) {
+                    true => &recent,
+                    false => before,
+                };
+                mounts::hidden(old, known, &wanted, is_kept)
             })
+            .collect()
+    }
+
+    /// The recorded mounts of the containers that the last applied version had. Versions of `down` are skipped.
+    fn recent_mounts(&self) -> BTreeSet<Mount> {
+        let last = self
+            .history
+            .iter()
+            .rfind(|(number, it)| self.project.applied.contains(number) && !it.services.is_empty());
+        let services = last.into_iter().flat_map(|(_, it)| &it.services);
+        let containers =
+            BTreeSet::from_iter(services.flat_map(|it| mounts::containers(&it.definition)));
+        let all = self.project.mounts.iter();
+        all.filter(|it| containers.contains(it.container.as_str()))
+            .cloned()
             .collect()
     }
 
