@@ -31,10 +31,12 @@ macro_rules! files {
 }
 
 /// The files that are copied to each machine in addition to the binary.
-const FILES: [(&str, &str); 12] = files![
+const FILES: [(&str, &str); 14] = files![
     "deploy/install",
     "deploy/node.toml",
     "deploy/agent.toml",
+    "deploy/compose/compose.yaml",
+    "deploy/scaling/namespaces",
     "deploy/host/NetworkManager.conf",
     "deploy/host/firewalld-service.xml",
     "deploy/host/networkd.network",
@@ -257,5 +259,21 @@ impl Site {
             out.join(format!("{phase}.txt")),
             commands.map(|it| shown(self.quorate(it))).join("\n"),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FILES;
+
+    #[test]
+    fn every_file_that_the_install_script_reads_is_copied() {
+        let script = include_str!("../../../deploy/install");
+        let words = script.split([' ', '\n']);
+        let paths = Vec::from_iter(words.filter(|it| it.starts_with("deploy/")));
+        assert!(!paths.is_empty());
+        for path in paths {
+            assert!(FILES.iter().any(|it| it.0 == path), "{path} is not copied");
+        }
     }
 }
