@@ -97,10 +97,11 @@ pub(super) fn decide(
         // An alarm still wants more tasks, and only waits for its cooldown.
         return None;
     } else {
+        let before = count_before_scale_in(tracking, memory);
         let agreed: Option<Vec<_>> = tracking
             .iter()
             .filter(|one| one.in_cooldown_ms.is_some())
-            .map(|one| one.scale_in(now, memory))
+            .map(|one| one.scale_in(now, memory, before))
             .collect();
         let recommendation = agreed
             .into_iter()
@@ -136,6 +137,17 @@ pub(super) fn decide(
     })
 }
 
+/// If the last change was a scale-in by target tracking, returns the count from which that scale-in was computed.
+fn count_before_scale_in(tracking: &[Tracking], memory: &Memory) -> Option<u64> {
+    let (desired, since) = memory.desired?;
+    let mut scalings = tracking
+        .iter()
+        .filter_map(|one| memory.scaled.get(&one.name));
+    scalings
+        .find(|(at, base)| *at == since && *base > desired)
+        .map(|(_, base)| *base)
+}
+
 impl Tracking {
     /// Recommends a scale-out if the metric exceeds its target. During the cooldown, the load must need more tasks than the last
     /// scale-out added.
@@ -165,25 +177,35 @@ impl Tracking {
         })
     }
 
-    /// Recommends a scale-in. Every period must have a value that was measured at the current desired count. If fewer tasks run,
-    /// as in a full cluster, the load is overestimated.
-    fn scale_in(&self, now: &Situation, memory: &Memory) -> Option<Recommendation<'_>> {
-        let wait_ms = self
-            .in_cooldown_ms?
-            .max(self.values.len() as u64 * self.period_ms);
-        memory
-            .desired
-            .filter(|(_, since)| now.now.since_ms(*since) >= wait_ms && now.running > 0)?;
+    /// Recommends a scale-in. Every period must have a value, and the highest task count in the window must be known. That count
+    /// is the current one if it has lasted for the whole window, and `count_before` after a scale-in. If fewer tasks ran, as in a
+    /// full cluster, the load is overestimated.
+    fn scale_in(
+        &self,
+        now: &Situation,
+        memory: &Memory,
+        count_before: Option<u64>,
+    ) -> Option<Recommendation<'_>> {
+        let unchanged_ms = now.now.since_ms(memory.desired?.1);
+        if unchanged_ms < self.in_cooldown_ms? || now.running == 0 {
+            return None;
+        }
+        let window_ms = self.values.len() as u64 * self.period_ms;
+        let base = if unchanged_ms >= window_ms {
+            now.desired
+        } else {
+            count_before?
+        };
         let peak = self
             .values
             .iter()
             .try_fold(0.0, |peak: f64, value| Some(peak.max((*value)?)))?;
-        let count = (now.desired as f64 * peak / (self.target * SCALE_IN_MARGIN)).ceil() as u64;
+        let count = (base as f64 * peak / (self.target * SCALE_IN_MARGIN)).ceil() as u64;
         (count < now.desired).then(|| Recommendation {
             policy: &self.name,
             count,
-            base: now.desired,
-            cause: self.cause("was at most", peak, self.values.len(), now.desired),
+            base,
+            cause: self.cause("was at most", peak, self.values.len(), base),
         })
     }
 
@@ -373,6 +395,31 @@ mod tests {
             ),
             Some(6)
         );
+    }
+
+    #[test]
+    fn a_second_scale_in_waits_only_for_the_cooldown_and_assumes_the_earlier_count() {
+        let (mut memory, mut desired) = (rested(8), 8);
+        for (second, peak, is_set_by_hand, expected) in [
+            (900, 30.0, false, 6),
+            (950, 10.0, false, 6),
+            (960, 20.0, false, 4),
+            (1020, 20.0, false, 4),
+            (1030, 15.0, false, 3),
+            (1930, 15.0, false, 1),
+            (2000, 1.0, true, 5),
+            (2890, 1.0, false, 5),
+            (2900, 1.0, false, 1),
+        ] {
+            if is_set_by_hand {
+                desired = expected;
+                memory.observe(desired, Millis(second * 1000));
+            }
+            let policies = [cpu(&[Some(peak); 90], desired)];
+            desired = decide(&situation(second, desired), &policies, &[], &mut memory)
+                .map_or(desired, |one| one.desired);
+            assert_eq!(desired, expected, "at {second}");
+        }
     }
 
     #[test]
