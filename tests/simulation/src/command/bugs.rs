@@ -77,10 +77,11 @@ fn find(arguments: &Arguments, bug: Bug) -> Result<Option<Verdict>> {
         if let Some((plan, verdict)) = runs.find(|(_, verdict)| verdict.broken.is_some()) {
             if let Some(failure) = child::run(plan, None, None)?.broken {
                 bail!(
-                    "seed {} of {} fails without the bug too: {}",
+                    "seed {} of {} fails without the bug too: {}\nIts plan, for --plan: {}",
                     plan.seed,
                     bug.name(),
-                    failure.what
+                    failure.what,
+                    serde_json::to_string(plan)?
                 );
             }
             return Ok(Some(verdict));

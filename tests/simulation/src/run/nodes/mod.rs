@@ -136,7 +136,8 @@ impl Node {
         // The default interval is longer than a run, and each run should compare digests several times.
         config.digest_every = DIGEST_EVERY;
         let policy = Policy {
-            silent_after_ms: plan.lost_after_ms / 2,
+            // A healthy agent can seem silent for two seconds: one between its heartbeats, and one until its node reports them.
+            silent_after_ms: (plan.lost_after_ms / 2).max(2_500),
             lost_after_ms: plan.lost_after_ms,
             suspect_after_ms: plan.suspects_tasks().then_some(plan.lost_after_ms / 3),
             stop_grace_ms: plan.lost_after_ms,
