@@ -1,9 +1,11 @@
 //! I21: at most one container runs with a sticky volume, unless an operator has taken the volume from its holder by force.
+//! No task is created with the volume while a job, such as a move, holds it.
 
 use std::collections::BTreeMap;
 
 use quorate_core::State;
-use quorate_core::ids::{ClusterName, InstanceId};
+use quorate_core::ids::{ClusterName, InstanceId, TaskId};
+use quorate_core::state::Instance;
 use quorate_judge::history::{ContainerNow, What};
 
 use super::truth::Container;
@@ -22,6 +24,14 @@ pub(super) struct Writers {
 
 impl Invariant for Writers {
     fn see(&mut self, seen: &Seen<'_>, context: &mut Context<'_>) {
+        if let Seen::Step(step) = seen
+            && let Some(task) = created_during_hold(&step.before, &step.after)
+        {
+            context.broken(
+                None,
+                format!("task {task} was created while a job holds its volume"),
+            );
+        }
         match seen {
             Seen::Event(event) => match &event.what {
                 What::Note { text } if text == FORCED => self.forced_at_us = Some(event.at_us),
@@ -73,6 +83,18 @@ impl Writers {
             );
         }
     }
+}
+
+fn created_during_hold(before: &State, after: &State) -> Option<TaskId> {
+    fn held_on(state: &State) -> Option<&Instance> {
+        let holder = state.volume_holder(&ClusterName::default_cluster(), VOLUME);
+        holder.filter(|it| it.sticky_volumes[VOLUME].is_held)
+    }
+    held_on(before)?;
+    let mut tasks = after
+        .tasks_mounting(held_on(after)?, VOLUME)
+        .map(|it| it.id);
+    tasks.find(|id| before.task(id).is_none())
 }
 
 fn current_copy(state: &State) -> Option<(InstanceId, u64)> {
