@@ -288,6 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs Python; tests/run runs it"]
     fn a_status_file_that_names_a_thread_of_the_data_plane_is_stale() {
         let directory = tempfile::tempdir().unwrap();
         let script = "import sys, threading; it = threading.Thread(target=sys.stdin.read); it.start(); print(it.native_id, flush=True)";
