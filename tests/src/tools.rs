@@ -193,6 +193,16 @@ impl Operator {
         assert_eq!(code, 0, "quorate {arguments:?}: {said}{printed}");
         printed
     }
+
+    /// The warnings that `quorate status` prints. A filling disk is left out, because the disk belongs to the machine that runs the test.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.ok(&["status"])
+            .lines()
+            .filter(|line| line.contains("warning") && !line.contains("Disk filling"))
+            .map(str::to_owned)
+            .collect()
+    }
 }
 
 /// A boto3 program that observes one node in the background until [`Self::finish`] is called.

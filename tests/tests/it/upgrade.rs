@@ -315,7 +315,7 @@ async fn secure(cluster: &mut TestCluster, program: &Path) -> Ecs {
             .then_some(())
     })
     .await;
-    assert!(!operator.ok(&["status"]).contains("warning"));
+    assert_eq!(operator.warnings(), [""; 0]);
     load.end().await;
     https()
 }

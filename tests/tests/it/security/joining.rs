@@ -60,7 +60,7 @@ async fn three_nodes_and_two_agents_join_by_pasted_lines_and_their_traffic_is_en
         .map(|node| &node["nodeId"])
         .collect();
     assert_eq!(ids, [1, 2, 3], "an unused token takes no id");
-    assert!(!site.operator.ok(&["status"]).contains("warning"));
+    assert_eq!(site.operator.warnings(), [""; 0]);
 
     let ecs = site.ecs();
     ecs.client()
