@@ -194,12 +194,9 @@ impl Docker {
         let options = ListContainersOptionsBuilder::default().build();
         let mut writers = Vec::new();
         let mut mounted = BTreeSet::new();
-        for container in self
-            .engine
-            .list_containers(Some(options))
-            .await
-            .map_err(engine_failed)?
-        {
+        let mut running = self.corrected_list(options).await.map_err(engine_failed)?;
+        running.retain(|it| it.state != Some(ContainerSummaryStateEnum::EXITED));
+        for container in running {
             let id = container.id.clone().unwrap_or_default();
             let mut is_user = false;
             for mount in container.mounts.iter().flatten() {
