@@ -77,6 +77,41 @@ fn a_removed_service_that_returns_does_not_hide_the_data_of_its_successor() {
     assert_eq!(site.plan(&old).risks, [""; 0]);
 }
 
+/// Applies a version of `db`, and then a version that starts `store` but fails on another service.
+fn after_failed_version(is_db_kept: bool) -> (Site, Value) {
+    let mut site = Site::new();
+    let db = database("db", "shop_old", "/data");
+    let old = up("/shop", &[plain("web"), db.clone()]);
+    site.apply(&old);
+    let mut services = vec![
+        service("web", &json!({"image": "broken"})),
+        database("store", "shop_new", "/data"),
+    ];
+    services.extend(is_db_kept.then_some(db));
+    site.submit(&with(up("/shop", &services), "acceptRisks", json!(true)));
+    site.settle();
+    assert_eq!(site.project().versions[0].status, Status::Failed);
+    assert!(site.service("store").is_some());
+    (site, old)
+}
+
+#[test]
+fn a_return_after_a_failed_rename_does_not_hide_the_new_data() {
+    let (mut site, old) = after_failed_version(false);
+    let why = "stays in the volume shop_new";
+    site.assert_stops(&json!({"name": "shop", "action": "rollback"}), why);
+    site.assert_stops(&old, why);
+    site.apply(&down());
+    site.assert_stops(&old, why);
+}
+
+#[test]
+fn a_service_that_a_failed_version_added_hides_no_data() {
+    let (mut site, _) = after_failed_version(true);
+    let services = [plain("web"), database("store", "shop_new", "/data")];
+    assert_eq!(site.plan(&up("/shop", &services)).risks, [""; 0]);
+}
+
 #[test]
 fn a_value_in_use_is_not_blanked() {
     let mut site = Site::new();

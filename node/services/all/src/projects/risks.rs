@@ -193,12 +193,15 @@ impl Pass<'_> {
             .collect()
     }
 
-    /// The recorded mounts of the containers that the last applied version had. Versions of `down` are skipped.
+    /// The recorded mounts of the containers that the last deployed version had. A failed version counts, because the services that
+    /// it has created or removed stay that way. Versions of `down` are skipped.
     fn recent_mounts(&self) -> BTreeSet<Mount> {
+        let submitted = self.project.versions[0].number;
+        let is_repeated = self.project.applied.contains(&submitted);
         let last = self
             .history
             .iter()
-            .rfind(|(number, it)| self.project.applied.contains(number) && !it.services.is_empty());
+            .rfind(|(number, it)| (**number < submitted || is_repeated) && !it.services.is_empty());
         let services = last.into_iter().flat_map(|(_, it)| &it.services);
         let containers =
             BTreeSet::from_iter(services.flat_map(|it| mounts::containers(&it.definition)));
@@ -267,15 +270,11 @@ impl Pass<'_> {
             let is_same = checkouts
                 .iter()
                 .any(|it| it.fingerprints.get(&name) == Some(&directory.fingerprint));
-            let mut applied = self
-                .history
-                .iter()
-                .rev()
-                .skip(1)
-                .filter(|it| self.project.applied.contains(it.0));
-            let is_undone = applied
-                .next()
-                .and_then(|it| it.1.directories.get(&name))
+            let is_undone = self
+                .project
+                .applied_versions(self.history)
+                .find(|(it, _)| it.number != self.project.versions[0].number)
+                .and_then(|(_, it)| it.directories.get(&name))
                 .is_some_and(|it| it.fingerprint == directory.fingerprint);
             (!is_same && !is_undone).then_some((name, directory, is_known))
         };

@@ -203,6 +203,17 @@ impl Project {
         self.action() == Some(Action::Down) && self.versions[0].status == Status::Applied
     }
 
+    /// The kept versions that have been applied at least once, newest first.
+    pub(super) fn applied_versions<'a>(
+        &'a self,
+        history: &'a History,
+    ) -> impl Iterator<Item = (&'a Version, &'a Specification)> {
+        self.versions
+            .iter()
+            .filter(|it| self.applied.contains(&it.number))
+            .filter_map(|it| Some((it, history.get(&it.number)?)))
+    }
+
     /// Whether the version has been applied to all services.
     pub(super) fn is_baseline(&self, version: &Version) -> bool {
         version.only.is_empty() && self.applied.contains(&version.number)

@@ -307,11 +307,7 @@ impl Draft {
         let mut seeds = directories::resolve(cx.state, project, &self.history, &mut specification);
         if !submission.only.is_empty() {
             version.only = select(&mut specification, &submission.only, &mut seeds)?;
-            let base = project
-                .versions
-                .iter()
-                .find(|it| project.applied.contains(&it.number));
-            if let Some(base) = base.and_then(|it| self.history.get(&it.number)) {
+            if let Some((_, base)) = project.applied_versions(&self.history).next() {
                 add_unselected(base.clone(), &mut specification);
             }
             directories::resolve(cx.state, project, &self.history, &mut specification);
@@ -328,21 +324,22 @@ impl Draft {
     ) -> Result<(&Version, &Specification), Exception> {
         let project = &self.record.data;
         // `down` deletes the secrets and files of all earlier versions.
-        let since_down = project
-            .versions
-            .iter()
-            .take_while(|it| it.action != Action::Down);
-        let usable = Vec::from_iter(since_down.filter(|it| project.applied.contains(&it.number)));
-        let found = usable.iter().find(|it| {
+        let down = project.versions.iter().find(|it| it.action == Action::Down);
+        let usable = Vec::from_iter(
+            project
+                .applied_versions(&self.history)
+                .filter(|(it, _)| down.is_none_or(|down| it.number > down.number)),
+        );
+        let found = usable.iter().find(|(it, _)| {
             number.map_or(it.number != project.versions[0].number, |number| {
                 it.number == number
             })
         });
-        found.and_then(|it| Some((*it, self.history.get(&it.number)?))).ok_or_else(|| {
-            let numbers = Vec::from_iter(usable.iter().map(|it| it.number.to_string())).join(", ");
+        found.copied().ok_or_else(|| {
+            let numbers = Vec::from_iter(usable.iter().map(|(it, _)| it.number.to_string())).join(", ");
             invalid(match number.filter(|_| !usable.is_empty()) {
                 Some(number) => format!("The project {} cannot be rolled back to version {number}. These applied versions are kept: {numbers}.", project.name),
-                None if project.versions.iter().any(|it| it.action == Action::Down) => format!("The project {} has no earlier version to roll back to. Versions from before `quorate down` cannot be restored. Deploy with `quorate up`.", project.name),
+                None if down.is_some() => format!("The project {} has no earlier version to roll back to. Versions from before `quorate down` cannot be restored. Deploy with `quorate up`.", project.name),
                 None => format!("The project {} has no earlier version to roll back to.", project.name),
             })
         })
