@@ -72,7 +72,7 @@ pub(super) fn check(before: &State, after: &State, command: &Command) -> Result<
 }
 
 /// Applies the manual's two rules for daemons. Below 100 %, at least one instance may change. A disconnected instance counts as
-/// healthy.
+/// healthy. If it has no healthy task, it counts only once no connection has changed for 15 seconds, or after 5 minutes.
 fn daemon_minimum(state: &State, service: &Service, mut least: u64) -> u64 {
     if service.spec.minimum_percent < 100 {
         least = least.min(service.spec.desired_count.saturating_sub(1));
@@ -81,10 +81,15 @@ fn daemon_minimum(state: &State, service: &Service, mut least: u64) -> u64 {
         members(state, service)
             .any(|task| task.instance == instance.id && is_healthy(state.now(), task))
     };
-    let uncounted = state.instances().filter(|instance| {
-        instance.status == InstanceStatus::Active
-            && !instance.connected
-            && !has_healthy_task(instance)
+    let active = || {
+        state
+            .instances()
+            .filter(|it| it.status == InstanceStatus::Active)
+    };
+    let unchanged_ms = |it: &Instance| state.now().since_ms(it.connection_changed_at);
+    let is_settled = active().all(|it| unchanged_ms(it) >= 15_000);
+    let uncounted = active().filter(|it| {
+        !it.connected && !has_healthy_task(it) && (is_settled || unchanged_ms(it) >= 300_000)
     });
     least.saturating_sub(uncounted.count() as u64)
 }
