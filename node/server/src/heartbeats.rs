@@ -15,6 +15,11 @@ const STEPS: [(usize, u64); 3] = [(2500, 6), (500, 3), (250, 2)];
 /// The longest interval for which the liveness timeouts are designed.
 const USUAL_LONGEST: Duration = Duration::from_secs(3);
 
+/// Whether a healthy agent can seem silent for this long. Earlier releases accept such a `lost-after`, so it is not refused.
+pub(crate) fn is_too_short(lost_after_ms: u64) -> bool {
+    lost_after_ms < 5_000
+}
+
 /// The interval of an agent that connects now.
 pub(crate) fn interval(state: &State) -> Duration {
     let registered = state

@@ -63,6 +63,11 @@ pub async fn run(
     if let Some(address) = own_address::foreign_address(&config) {
         tracing::warn!(%address, "the settings give this node an address that the machine does not have. Unless the node is behind NAT, run: quorate doctor");
     }
+    if crate::heartbeats::is_too_short(config.policy().lost_after_ms) {
+        tracing::warn!(
+            "lost-after is below 5s, so one late heartbeat can get a healthy machine's tasks replaced. Raise the setting, or remove it"
+        );
+    }
     while !stop.is_cancelled() {
         Box::pin(run_at_one_address(
             config.clone(),
