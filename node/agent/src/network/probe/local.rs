@@ -181,7 +181,7 @@ impl LocalProbes {
             let from = Origin::Namespace(&namespace);
             tokio::try_join!(
                 probe_all(from),
-                from.is_echoed(other, SMALL_BYTES),
+                from.is_forwarded(other, SMALL_BYTES),
                 any_port.is_reached(from)
             )
         });
@@ -201,7 +201,7 @@ impl LocalProbes {
         let own = SocketAddrV4::new(self.task.address, ECHO_PORT);
         let full_size = self.mtu as usize - IP_AND_UDP_HEADER_BYTES;
         let (is_forwarded, is_proxied) = tokio::try_join!(
-            Origin::Namespace(&self.task.namespace).is_echoed(other_address, full_size),
+            Origin::Namespace(&self.task.namespace).is_forwarded(other_address, full_size),
             Origin::Proxy.is_echoed(own, SMALL_BYTES),
         )?;
         let hops = [

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hop::HostPort;
-use crate::network::namespace;
+use crate::network::{REPAIR_EVERY, namespace};
 
 /// Where a probe answers other probes.
 pub(super) const ECHO_PORT: u16 = 7;
@@ -20,6 +20,9 @@ pub(super) const IP_AND_UDP_HEADER_BYTES: usize = 28;
 pub(super) const SMALL_BYTES: usize = 32;
 /// The timeout for a response. It allows for one lost SYN.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// The timeout for a forwarded datagram. A reload of firewalld removes the agent's exceptions from Docker's chain, and the agent adds
+/// them again at its next repair. A probe right after the reload has to outlast that.
+const FORWARD_LIMIT: Duration = REPAIR_EVERY.saturating_mul(2);
 const RESEND_AFTER: Duration = Duration::from_millis(400);
 /// The first byte of an echo. Only a request is answered, so two probes cannot keep each other busy.
 const REQUEST: u8 = 0;
@@ -86,6 +89,14 @@ impl Origin<'_> {
     pub(super) async fn is_echoed(self, to: SocketAddrV4, bytes: usize) -> io::Result<bool> {
         Ok(self
             .unechoed([to].into(), bytes, ANSWER_LIMIT)
+            .await?
+            .is_empty())
+    }
+
+    /// Like [`Self::is_echoed`], for a target to which the machine has to forward the datagram.
+    pub(super) async fn is_forwarded(self, to: SocketAddrV4, bytes: usize) -> io::Result<bool> {
+        Ok(self
+            .unechoed([to].into(), bytes, FORWARD_LIMIT)
             .await?
             .is_empty())
     }
