@@ -87,7 +87,13 @@ async fn a_production_stack_from_aws_serves_is_updated_without_a_failed_request_
     let (folder, page) = (folder.path(), page(&hosts));
     fs::copy(client("terraform/stack/main.tf"), folder.join("main.tf")).unwrap();
     tofu(&judge, folder, 1, &["init"]);
-    let before = footprint(&hosts);
+    let before = eventually("no network probe has links", TASK_LIMIT, || async {
+        Some(footprint(&hosts)).filter(|it| {
+            !it.lines()
+                .any(|it| it.starts_with("qtaskp") || it.starts_with("veth"))
+        })
+    })
+    .await;
     check::apply(&judge, folder, 1);
     assert_eq!(page(), "release 1");
     tofu(&judge, folder, 1, &["plan", "-detailed-exitcode"]);
@@ -137,10 +143,12 @@ async fn a_production_stack_from_aws_serves_is_updated_without_a_failed_request_
 
     tofu(&judge, folder, 2, &["destroy", "-auto-approve"]);
     let deadline = std::time::Instant::now() + TASK_LIMIT;
-    while footprint(&hosts) != before && std::time::Instant::now() < deadline {
+    let mut after = footprint(&hosts);
+    while after != before && std::time::Instant::now() < deadline {
         tokio::time::sleep(Duration::from_secs(1)).await;
+        after = footprint(&hosts);
     }
-    assert_eq!(footprint(&hosts), before);
+    assert_eq!(after, before);
     assert_eq!(operator.ok(&["schedule", "ls"]).lines().count(), 1);
     assert!(judge.finish().to_string().contains("DeleteCluster"));
 }
