@@ -361,8 +361,9 @@ fn a_later_pass_stores_exactly_the_changed_chunks_in_restics_format() {
             "head -c 20M /dev/urandom >big; mkdir -p a/b/c d; cp big a/b/same; touch a/empty; echo 1 >z",
             160,
         ),
+        // The last write also extends the file. Each write replaces several bytes, because one random byte may already have the new value.
         (
-            "for at in 0 131072 20971519; do echo changed | dd of=big bs=1 seek=$at conv=notrunc; done",
+            "for at in 0 131072 20971513; do echo changed | dd of=big bs=1 seek=$at conv=notrunc; done",
             3,
         ),
         (
