@@ -8,7 +8,10 @@ use quorate_dataplane::{CONNECT_PORT, DNS_PORT, OwnNetwork, gateway};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hop::{BlockedHop, HostPort};
-use super::sockets::{ECHO_PORT, IP_AND_UDP_HEADER_BYTES, Origin, SMALL_BYTES, TestListener};
+use super::sockets::{
+    ANSWER_LIMIT, ECHO_PORT, FORWARD_LIMIT, IP_AND_UDP_HEADER_BYTES, Origin, SMALL_BYTES,
+    TestListener,
+};
 use super::wiring::{LinkKind, Probe, SpareAddresses, claim_when_free, probe_address};
 use crate::network::netlink::Netlink;
 use crate::network::support::ETHERNET_MTU;
@@ -181,7 +184,7 @@ impl LocalProbes {
             let from = Origin::Namespace(&namespace);
             tokio::try_join!(
                 probe_all(from),
-                from.is_forwarded(other, SMALL_BYTES),
+                from.is_echoed(other, SMALL_BYTES, FORWARD_LIMIT),
                 any_port.is_reached(from)
             )
         });
@@ -201,8 +204,12 @@ impl LocalProbes {
         let own = SocketAddrV4::new(self.task.address, ECHO_PORT);
         let full_size = self.mtu as usize - IP_AND_UDP_HEADER_BYTES;
         let (is_forwarded, is_proxied) = tokio::try_join!(
-            Origin::Namespace(&self.task.namespace).is_forwarded(other_address, full_size),
-            Origin::Proxy.is_echoed(own, SMALL_BYTES),
+            Origin::Namespace(&self.task.namespace).is_echoed(
+                other_address,
+                full_size,
+                FORWARD_LIMIT
+            ),
+            Origin::Proxy.is_echoed(own, SMALL_BYTES, ANSWER_LIMIT),
         )?;
         let hops = [
             (is_forwarded, BlockedHop::BetweenTasks),

@@ -22,7 +22,7 @@ pub(super) const SMALL_BYTES: usize = 32;
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// The timeout for a forwarded datagram. A reload of firewalld removes the agent's exceptions from Docker's chain, and the agent adds
 /// them again at its next repair. A probe right after the reload has to outlast that.
-const FORWARD_LIMIT: Duration = REPAIR_EVERY.saturating_mul(2);
+pub(super) const FORWARD_LIMIT: Duration = REPAIR_EVERY.saturating_mul(2);
 const RESEND_AFTER: Duration = Duration::from_millis(400);
 /// The first byte of an echo. Only a request is answered, so two probes cannot keep each other busy.
 const REQUEST: u8 = 0;
@@ -86,19 +86,13 @@ impl Origin<'_> {
             .await
     }
 
-    pub(super) async fn is_echoed(self, to: SocketAddrV4, bytes: usize) -> io::Result<bool> {
-        Ok(self
-            .unechoed([to].into(), bytes, ANSWER_LIMIT)
-            .await?
-            .is_empty())
-    }
-
-    /// Like [`Self::is_echoed`], for a target to which the machine has to forward the datagram.
-    pub(super) async fn is_forwarded(self, to: SocketAddrV4, bytes: usize) -> io::Result<bool> {
-        Ok(self
-            .unechoed([to].into(), bytes, FORWARD_LIMIT)
-            .await?
-            .is_empty())
+    pub(super) async fn is_echoed(
+        self,
+        to: SocketAddrV4,
+        bytes: usize,
+        limit: Duration,
+    ) -> io::Result<bool> {
+        Ok(self.unechoed([to].into(), bytes, limit).await?.is_empty())
     }
 
     async fn exchange(
@@ -187,7 +181,10 @@ impl TestListener {
 
     pub(super) async fn is_reached(&self, from: Origin<'_>) -> io::Result<bool> {
         match self.echo {
-            Some(_) => from.is_echoed(self.address, SMALL_BYTES).await,
+            Some(_) => {
+                from.is_echoed(self.address, SMALL_BYTES, ANSWER_LIMIT)
+                    .await
+            }
             None => from.connects(self.address).await,
         }
     }
