@@ -38,26 +38,19 @@ pub(super) fn free(count: usize) -> io::Result<Vec<u16>> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
-
     use super::*;
-
-    /// A child that another test starts holds a copy of every open socket until its `exec`, including those of [`free`].
-    fn bind_soon(port: u16) -> TcpListener {
-        let deadline = Instant::now() + Duration::from_secs(5);
-        loop {
-            match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-                Ok(listener) => return listener,
-                Err(error) => assert!(Instant::now() < deadline, "port {port}: {error}"),
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    }
+    use crate::cluster::machine::wait_until;
 
     #[test]
     fn ports_are_different_and_free() {
         let ports = free(9).unwrap();
-        let listeners: Vec<_> = ports.into_iter().map(bind_soon).collect();
-        assert_eq!(listeners.len(), 9);
+        assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 9);
+        for port in ports {
+            // A child that another test starts holds a copy of every open socket until its `exec`, including those of `free`.
+            wait_until(&format!("port {port} to be free"), || {
+                TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+            })
+            .unwrap();
+        }
     }
 }
