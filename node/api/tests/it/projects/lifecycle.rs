@@ -164,6 +164,115 @@ fn up_of_one_service_leaves_the_others() {
 }
 
 #[test]
+fn a_rollback_to_a_version_of_one_service_keeps_what_a_failed_version_before_it_changed() {
+    let image = |name: &str, image: &str| service(name, &json!({"image": image}));
+    let mut site = Site::new();
+    site.apply(&up(
+        "/shop",
+        &["deployed", "fixed", "undone", "waiting", "removed"].map(plain),
+    ));
+    let waiting = with(
+        image("waiting", "waiting:2"),
+        "dependsOn",
+        json!([{"name": "fixed", "condition": "healthy", "isRequired": true}]),
+    );
+    let file = |fixed: &str| {
+        let services = [
+            image("deployed", "deployed:2"),
+            plain("added"),
+            image("fixed", fixed),
+            image("undone", "broken"),
+            waiting.clone(),
+        ];
+        up("/shop", &services)
+    };
+    let images = |site: &Site| {
+        ["deployed", "added", "fixed", "undone", "waiting", "removed"].map(|name| {
+            site.service(name).map_or(Value::Null, |_| {
+                site.definition(name)["containerDefinitions"][0]["image"].clone()
+            })
+        })
+    };
+    site.submit(&file("broken"));
+    site.settle();
+    assert_eq!(site.project().versions[0].status, Status::Failed);
+    site.apply(&with(file("fixed:3"), "only", json!(["fixed"])));
+    let expected = json!([
+        "deployed:2",
+        "added:1",
+        "fixed:3",
+        "undone:1",
+        "waiting:1",
+        null
+    ]);
+    assert_eq!(json!(images(&site)), expected);
+
+    // The failed version leaves the kept history, and each rollback is the base of the next version.
+    for number in 4..8 {
+        site.apply(&with(
+            file(&format!("fixed:{number}")),
+            "only",
+            json!(["fixed"]),
+        ));
+        let plan = site.apply(&json!({"name": "shop", "action": "rollback"}));
+        assert_eq!(json!(images(&site)), expected);
+        assert_eq!(
+            lines(&plan),
+            [
+                "update task definition shop-fixed",
+                "update service shop-fixed"
+            ]
+        );
+        let note = "does not change these services: added, deployed, removed, undone, waiting.";
+        assert!(plan.drift[0].contains(note), "{:?}", plan.drift);
+    }
+
+    let plan = site.apply(&json!({"name": "shop", "action": "rollback", "toVersion": 1}));
+    assert!(plan.drift.iter().all(|it| !it.contains("This rollback")));
+    assert_eq!(
+        json!(images(&site)),
+        json!([
+            "deployed:1",
+            null,
+            "fixed:1",
+            "undone:1",
+            "waiting:1",
+            "removed:1"
+        ])
+    );
+}
+
+#[test]
+fn a_version_that_repairs_the_only_failed_service_is_restored_whole() {
+    let mut site = Site::new();
+    let file = |image: &str| {
+        up(
+            "/shop",
+            &[plain("a"), service("b", &json!({"image": image}))],
+        )
+    };
+    site.apply(&file("b:1"));
+    site.submit(&file("broken"));
+    site.settle();
+    site.apply(&with(file("b:3"), "only", json!(["b"])));
+    site.apply(&up(
+        "/shop",
+        &[
+            service("a", &json!({"image": "a:4"})),
+            plain("b"),
+            plain("c"),
+        ],
+    ));
+    let plan = site.apply(&json!({"name": "shop", "action": "rollback"}));
+    assert_eq!(plan.drift, [""; 0]);
+    assert_eq!(
+        ["a", "b"].map(|it| site.definition(it)["containerDefinitions"][0]["image"].clone()),
+        ["a:1", "b:3"]
+    );
+    assert!(site.service("c").is_none());
+}
+
+#[test]
 fn a_team_runs_its_project_and_another_team_cannot_touch_it() {
     let mut site = Site::new();
     site.api

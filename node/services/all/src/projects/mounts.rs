@@ -197,7 +197,7 @@ pub(super) fn hidden(
     let (path, advice) = match same {
         None => (
             path,
-            "Restore the mount as it was. If the removal is intended, add --accept-risks",
+            "To keep using that data, keep the current mount. If the change is intended, add --accept-risks",
         ),
         Some(it) if it.sub_path != old.sub_path => (
             path,

@@ -29,6 +29,10 @@ pub struct Project {
     pub(super) versions: Vec<Version>,
     /// The numbers of the versions that have been applied at least once.
     pub(super) applied: BTreeSet<u64>,
+    /// For versions that deployed only some services: the other services that may have run differently than the version's
+    /// specification says. A rollback to such a version leaves these services alone.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) uncertain: BTreeMap<u64, BTreeSet<String>>,
     pub(super) work: Work,
     /// What each checkout submitted last. The newest submission comes first.
     pub(super) checkouts: Vec<Checkout>,
@@ -174,6 +178,7 @@ impl Project {
             former_cluster: None,
             versions: Vec::new(),
             applied: BTreeSet::new(),
+            uncertain: BTreeMap::new(),
             work: Work::default(),
             checkouts: Vec::new(),
             volumes: BTreeMap::new(),

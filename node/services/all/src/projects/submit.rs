@@ -22,7 +22,7 @@ use quorate_services_images::ecr::names::amazon_host;
 use super::directories::{self, Seeds};
 use super::pass::{Pass, Stop};
 use super::row::{History, Project, Work, history};
-use super::selection::{add_unselected, select};
+use super::selection::{self, add_unselected, select};
 use super::{checkouts, describe, invalid, network, uploads, validate};
 
 /// The number of versions that are kept, in addition to the last version that was applied to all services.
@@ -219,6 +219,7 @@ impl Draft {
         let risks = Vec::from_iter(pass.risks(submission.remove_orphans)?);
         let new_volumes = pass.new_volumes();
         pass.note_unsent_directories();
+        pass.drift.extend(selection::rollback_note(&pass.project));
         let lists_cleanup = !is_in_progress || submission.action == Action::Down;
         if let Err(Stop::Failed(error)) = pass
             .rehearse()
@@ -280,16 +281,7 @@ impl Draft {
                 let (target, stored) = self.rollback_target(submission.to_version)?;
                 specification = stored.clone();
                 version.restores = Some(target.number);
-                let is_complete = project
-                    .versions
-                    .iter()
-                    .any(|it| it.number <= target.number && project.is_baseline(it));
-                version.only = stored
-                    .services
-                    .iter()
-                    .filter(|_| !is_complete)
-                    .map(|it| it.name.clone())
-                    .collect();
+                version.only = selection::restorable(project, target, stored);
             }
             Action::Down => {
                 if let Some(name) = submission
@@ -360,6 +352,7 @@ impl Draft {
             (&old.services, &old.networks) == (&specification.services, &specification.networks)
                 && specification.directories.iter().all(has_same_seed)
         };
+        let uncertain = selection::uncertain(project, &self.history, &version, &specification);
         let is_repeated = project.versions.first().is_some_and(|it| {
             (it.action, &it.only) == (version.action, &version.only)
                 && self.history.get(&it.number).is_some_and(has_same_content)
@@ -369,6 +362,8 @@ impl Draft {
         } else if project.is_applying() {
             project.versions[0].status = Status::Superseded;
         }
+        project.uncertain.insert(version.number, uncertain);
+        project.uncertain.retain(|_, names| !names.is_empty());
         self.history.insert(version.number, specification);
         project.versions.insert(0, version);
         is_repeated
@@ -391,6 +386,7 @@ impl Draft {
         );
         project.versions.retain(|it| kept.contains(&it.number));
         project.applied.retain(|it| kept.contains(it));
+        project.uncertain.retain(|it, _| kept.contains(it));
         self.record.expires_at = None;
         changes.put(&self.record);
         for number in self.history.keys().filter(|it| !kept.contains(it)) {
