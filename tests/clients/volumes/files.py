@@ -121,9 +121,14 @@ def failures():
     finally:
         sh(f"umount {small} || true")
 
-    inside("truncate -s 1G /data/large")
     volume(f"configure {VOLUME} pause-limit=1")
-    refused(f"backup {VOLUME}", "pause limit")
+    # A fast machine reads 1 GiB within the limit.
+    for gibibytes in (1, 4, 16):
+        inside(f"truncate -s {gibibytes}G /data/large")
+        ended = subprocess.run(["quorate", "volume", "backup", VOLUME], capture_output=True, text=True, check=False)
+        if ended.returncode:
+            break
+    assert ended.returncode and "pause limit" in ended.stderr, ended
     volume(f"configure {VOLUME} pause-limit=600")
     agent, job = holder(), volume(f"backup {VOLUME} --detach")["id"]
     # The large file is read before the pause, at about 20 MiB a second on a slow, busy machine.
