@@ -6,6 +6,7 @@ usage: files.py CHECK
 import json
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import time
@@ -130,10 +131,14 @@ def failures():
             break
     assert ended.returncode and "pause limit" in ended.stderr, ended
     volume(f"configure {VOLUME} pause-limit=600")
-    agent, job = holder(), volume(f"backup {VOLUME} --detach")["id"]
+    agent = holder()
+    pid, job = int(harness("pid", agent)), volume(f"backup {VOLUME} --detach")["id"]
     # The large file is read before the pause, at about 20 MiB a second on a slow, busy machine.
-    until(lambda: state(first)["Paused"], limit=750)
-    assert "a Quorate agent" in restic("prune 2>&1 || true")
+    until(lambda: state(first)["Paused"], pause=0.05, limit=750)
+    # On a fast machine, the backup would otherwise end before restic has looked at the locks.
+    os.kill(pid, signal.SIGSTOP)
+    pruned = restic("prune 2>&1 || true")
+    assert "a Quorate agent" in pruned, pruned
     harness("kill", agent)
     until(lambda: not state(first)["Paused"])
     inside("rm /data/large")
