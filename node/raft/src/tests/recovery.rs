@@ -62,10 +62,11 @@ async fn a_node_far_behind_gets_a_snapshot(engine: EngineKind) {
     cluster.restart(behind).await;
     cluster.on(behind).barrier(deadline()).await.unwrap();
     assert!((0..200).all(|at| has(cluster.on(behind), &format!("far-{at}"))));
-    assert!(
-        cluster.on(behind).status().snapshot_index > 0,
-        "it came by snapshot"
-    );
+    // The status comes from openraft's metrics, which may be published after the state has been replaced.
+    eventually("the leader's snapshot on the follower", || {
+        cluster.on(behind).status().snapshot_index > 100
+    })
+    .await;
     cluster.expect_equal_states().await;
     // The node must also restart from the installed snapshot.
     cluster.stop(behind).await;
