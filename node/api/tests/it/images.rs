@@ -46,7 +46,16 @@ fn change(
 }
 
 /// Returns the manifest's descriptor.
-fn put(api: &mut TestApi, tag: &str, mut manifest: Value) -> Result<Value, Exception> {
+fn put(api: &mut TestApi, tag: &str, manifest: Value) -> Result<Value, Exception> {
+    put_in(api, "web", tag, manifest)
+}
+
+fn put_in(
+    api: &mut TestApi,
+    repository: &str,
+    tag: &str,
+    mut manifest: Value,
+) -> Result<Value, Exception> {
     manifest["schemaVersion"] = 2.into();
     let text = manifest.to_string();
     let ((digest, blob), tag) = (
@@ -54,7 +63,7 @@ fn put(api: &mut TestApi, tag: &str, mut manifest: Value) -> Result<Value, Excep
         Some(tag.to_owned()).filter(|it| !it.is_empty()),
     );
     let push = Push {
-        repository: "web".into(),
+        repository: repository.into(),
         tag,
         digest,
         manifest: Manifest::parse(text.as_bytes(), None)?,
@@ -65,12 +74,22 @@ fn put(api: &mut TestApi, tag: &str, mut manifest: Value) -> Result<Value, Excep
 }
 
 fn push(api: &mut TestApi, tag: &str, content: &str) -> Result<Value, Exception> {
+    push_to(api, "web", tag, content)
+}
+
+pub(super) fn push_to(
+    api: &mut TestApi,
+    repository: &str,
+    tag: &str,
+    content: &str,
+) -> Result<Value, Exception> {
     let (digest, blob) = stored(content);
     change(api, |cx, changes| {
-        add_layer(cx, "web", &digest, Some(&blob), changes)
+        add_layer(cx, repository, &digest, Some(&blob), changes)
     })?;
-    put(
+    put_in(
         api,
+        repository,
         tag,
         json!({"config": {"digest": digest, "size": blob.size}}),
     )

@@ -3,6 +3,7 @@
 mod experiments;
 mod guards;
 mod lifecycle;
+mod partial;
 mod random_edits;
 mod replacement;
 mod stateful;

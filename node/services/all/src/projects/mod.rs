@@ -30,6 +30,7 @@ pub(crate) mod row;
 mod selection;
 mod services;
 mod submit;
+mod unselected;
 mod uploads;
 mod validate;
 

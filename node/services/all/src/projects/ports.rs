@@ -226,10 +226,7 @@ impl Pass<'_> {
             ingress::check_new_port(&self.steps, port.published)?;
         }
         for old in replaced {
-            self.steps.write(
-                "elasticloadbalancing:DeleteListener",
-                json!({"ListenerArn": old.listener_arn}),
-            )?;
+            self.delete_listener(old)?;
         }
         let body = json!({
             "LoadBalancerArn": balancer, "Port": port.published, "Protocol": port.protocol.to_uppercase(),
@@ -258,13 +255,18 @@ impl Pass<'_> {
             {
                 self.commit_if_full()?;
                 self.list("remove", "port", &listener.port.to_string());
-                self.steps.write(
-                    "elasticloadbalancing:DeleteListener",
-                    json!({"ListenerArn": listener.listener_arn}),
-                )?;
+                self.delete_listener(&listener)?;
             }
         }
         Ok(())
+    }
+
+    fn delete_listener(&mut self, listener: &Listener) -> Flow {
+        self.check_port_user(listener)?;
+        let body = json!({"ListenerArn": listener.listener_arn});
+        Ok(self
+            .steps
+            .write("elasticloadbalancing:DeleteListener", body)?)
     }
 
     pub(super) fn prune_ports(&mut self) -> Flow {

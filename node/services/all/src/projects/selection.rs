@@ -28,7 +28,7 @@ fn drop_unused_directories(specification: &mut Specification) {
 pub(super) fn select(
     specification: &mut Specification,
     names: &BTreeSet<String>,
-    seeds: &mut Seeds,
+    seeds: &Seeds,
 ) -> Result<BTreeSet<String>, Exception> {
     let services = &specification.services;
     if let Some(name) = names
@@ -61,12 +61,6 @@ pub(super) fn select(
         .services
         .retain(|it| selected.contains(&it.name));
     drop_unused_directories(specification);
-    seeds
-        .missing
-        .retain(|it| specification.directories.contains_key(it));
-    seeds
-        .refilled
-        .retain(|it| specification.directories.contains_key(it));
     Ok(selected)
 }
 
@@ -119,7 +113,9 @@ pub(super) fn uncertain(
         .applied_versions(history)
         .next()
         .map_or(0, |(it, _)| it.number);
-    let mut names = project.uncertain.get(&applied).cloned().unwrap_or_default();
+    // The version that made a service uncertain may have left the history.
+    let inherited = project.uncertain.range(applied..).flat_map(|it| it.1);
+    let mut names = BTreeSet::from_iter(inherited.cloned());
     for (_, earlier) in history.range(applied..) {
         let all = earlier
             .services
@@ -154,12 +150,17 @@ pub(super) fn restorable(
         .collect()
 }
 
-/// Says what the newest version leaves out, if it is a rollback to a version with uncertain services.
-pub(super) fn rollback_note(project: &Project) -> Option<String> {
-    let target = project.versions.first()?.restores?;
-    let names =
-        Vec::from_iter(project.uncertain.get(&target)?.iter().map(String::as_str)).join(", ");
-    Some(format!(
-        "This rollback removes no service, and does not change these services: {names}. Version {target} did not deploy them, and their state at that time is not known. To restore every service, choose a version of the whole project with --to."
-    ))
+/// Limits the seeds to the volumes of the services in `only`.
+pub(super) fn limit_seeds(
+    specification: &Specification,
+    only: &BTreeSet<String>,
+    seeds: &mut Seeds,
+) {
+    let selected = specification
+        .services
+        .iter()
+        .filter(|it| only.contains(&it.name));
+    let used = BTreeSet::from_iter(selected.flat_map(volume_names));
+    seeds.missing.retain(|it| used.contains(it.as_str()));
+    seeds.refilled.retain(|it| used.contains(it.as_str()));
 }

@@ -216,10 +216,12 @@ impl Draft {
         let mut pass = Pass::new(cx, self.record.data.clone(), &self.history)
             .expect("the version was just added");
         pass.record_completed_jobs();
-        let risks = Vec::from_iter(pass.risks(submission.remove_orphans)?);
+        pass.check_shared_directories()?;
+        let mut risks = Vec::from_iter(pass.risks(submission.remove_orphans)?);
+        risks.extend(pass.second_writers(submission.specification.as_ref()));
         let new_volumes = pass.new_volumes();
         pass.note_unsent_directories();
-        pass.drift.extend(selection::rollback_note(&pass.project));
+        pass.note_partial_rollback();
         let lists_cleanup = !is_in_progress || submission.action == Action::Down;
         if let Err(Stop::Failed(error)) = pass
             .rehearse()
@@ -298,12 +300,15 @@ impl Draft {
         }
         let mut seeds = directories::resolve(cx.state, project, &self.history, &mut specification);
         if !submission.only.is_empty() {
-            version.only = select(&mut specification, &submission.only, &mut seeds)?;
+            version.only = select(&mut specification, &submission.only, &seeds)?;
             if let Some((_, base)) = project.applied_versions(&self.history).next() {
                 add_unselected(base.clone(), &mut specification);
             }
             directories::resolve(cx.state, project, &self.history, &mut specification);
             validate::size(&specification)?;
+        }
+        if !version.only.is_empty() {
+            selection::limit_seeds(&specification, &version.only, &mut seeds);
         }
         validate::uniqueness(&specification)?;
         version.origin = specification.origin.clone();
