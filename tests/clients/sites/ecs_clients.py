@@ -215,6 +215,9 @@ def ec2_stack():
     assert "--attribute 'quorate.auto-scaling-group=legacy'" in " ".join(status.split()) and not os.path.exists("/run/user-data-ran"), status
     tofu(2, "destroy -auto-approve")
     until("no machine", lambda: not list(HOME.glob("machines/quorate-*")))
+    # The provider's retries must not hide a server error.
+    codes = set(re.findall(r'^quorate_api_requests_total.*code="(\d+)"', office.sh("curl -f 127.0.0.1:6572/metrics"), re.MULTILINE))
+    assert "200" in codes and max(codes) < "500", codes
 
 
 if __name__ == "__main__":

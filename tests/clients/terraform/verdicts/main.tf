@@ -8,7 +8,8 @@ terraform {
 
 provider "aws" {
   skip_metadata_api_check = true
-  max_retries             = 1
+  # The Go SDK sometimes closes its own connection during a response, and relies on a retry (aws-sdk-go-v2 issue 2737).
+  max_retries = 3
 }
 
 locals {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_chaos::cluster::ask;
 use quorate_tests::harness::quorate_binary;
 use serde_json::Value;
 
@@ -71,4 +72,11 @@ async fn exactly_the_resources_that_check_names_fail() {
         Default::default()
     );
     assert!(failed.len() > 20, "{failed:?}");
+    // The provider's retries must not hide a server error.
+    let (_, addresses) = cluster.living_nodes().next().unwrap();
+    let metrics = ask(&addresses.health, "/metrics").await.unwrap().body;
+    assert!(
+        metrics.contains(r#"code="400""#) && !metrics.contains(r#"code="5"#),
+        "{metrics}"
+    );
 }
