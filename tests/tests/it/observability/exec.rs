@@ -100,6 +100,7 @@ async fn sessions_work(runtime: Runtime, has_plugin: bool) {
             .then_some(())
     })
     .await;
+    commands_end_if_clients_leave_at_once(&cluster, &operator, &task).await;
 
     let forward = Running::start(operator.command(&["port-forward", &task, ":8123"]));
     let address = forward
@@ -121,6 +122,29 @@ async fn sessions_work(runtime: Runtime, has_plugin: bool) {
         assert!(page.contains("root:x:0"), "{page}");
     }
     terminal_is_resized(&cluster, &task).await;
+}
+
+/// These clients disconnect before the engine knows the process id of their command.
+async fn commands_end_if_clients_leave_at_once(
+    cluster: &TestCluster,
+    operator: &Operator,
+    task: &str,
+) {
+    let ecs = cluster.any();
+    let script = format!("sh -c 'sleep 3602; exit' left-{task}");
+    for _ in 0..3 {
+        let request = json!({"task": task, "interactive": true, "command": script});
+        let session = ecs.call("ExecuteCommand", request).await["session"].take();
+        let opened = ecs.client().open_session(&session, None).await;
+        drop(opened.expect("it opens"));
+    }
+    // The pause lets the commands start. The brackets keep the search from finding itself.
+    let search = format!("sleep 1; cat /proc/[0-9]*/cmdline | busybox grep -c '[l]eft-{task}'");
+    eventually("the commands end with their clients", LIMIT, || async {
+        let (_, count, _) = operator.run(&["exec", task, "--", "sh", "-c", &search]);
+        (count == "0\n").then_some(())
+    })
+    .await;
 }
 
 /// Checks that the terminal can be resized, and that a token opens only one session.
