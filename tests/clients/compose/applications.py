@@ -35,6 +35,12 @@ def build(name):
     run("docker", "build", "-t", f"debian-{name}", "image")
 
 
+def containers():
+    """The application's running containers. An agent starts others at times of its own, such as the keepers of volumes."""
+    labels = ["org.quorate.task-id", "com.docker.compose.service"]
+    return {found for label in labels for found in run("docker", "ps", "-qf", f"label={label}").split()}
+
+
 def steps(tool, up):
     write(".env", "GREETING=hello\n")
     run(tool, *up)
@@ -42,9 +48,10 @@ def steps(tool, up):
     get(f"{URL}/add")
     until(lambda: get(URL), "hello 1")
 
-    everything, store = run("docker", "ps", "-q"), run("docker", "ps", "-qf", "label=role=store")
+    everything, store = containers(), run("docker", "ps", "-qf", "label=role=store")
+    assert store in everything
     run(tool, *up)
-    assert set(run("docker", "ps", "-q").split()) <= set(everything.split()), "nothing has changed"
+    assert containers() <= everything, "a second `up` starts no container: " + run("docker", "ps")
     write(".env", "GREETING=again\n")
     run(tool, *up)
     until(lambda: get(URL), "again 1")
