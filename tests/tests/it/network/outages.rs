@@ -37,6 +37,37 @@ async fn until_more_traffic(Shop { hosts, app, .. }: &Shop) {
 }
 
 #[tokio::test]
+async fn slow_a_restarted_agent_removes_the_container_of_an_interrupted_probe() {
+    let mut hosts = Hosts::start(|options| options.agents = 1).await;
+    let list = format!(
+        "docker --host {} ps -q --filter label=org.quorate.probe",
+        hosts.docker_host("a1")
+    );
+    let probes = |hosts: &Hosts| hosts.on("a1", &list).unwrap();
+    // The agent may have removed the container just before it is killed.
+    let left = loop {
+        let operator = Operator::of(&hosts.cluster);
+        let mut check = operator.command(&["network", "check"]).spawn().unwrap();
+        while check.try_wait().unwrap().is_none() && probes(&hosts).is_empty() {}
+        hosts.cluster.kill("a1").unwrap();
+        check.kill().unwrap();
+        check.wait().unwrap();
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        let left = probes(&hosts);
+        hosts.cluster.start("a1").unwrap();
+        hosts.cluster.serve().await;
+        if !left.is_empty() {
+            break left;
+        }
+    };
+    eventually("the container is removed", TASK_LIMIT, || async {
+        let now = probes(&hosts);
+        left.lines().all(|id| !now.contains(id)).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn slow_traffic_goes_on_without_nodes_and_agents_and_nothing_is_left_over() {
     let hosts = Hosts::start(|options| options.nodes = 3).await;
     assert_eq!(Operator::of(&hosts.cluster).run(&["network", "check"]).0, 0);

@@ -26,4 +26,5 @@ pub use self::hop::{BlockedHop, HostFirewall, HostPort, Zones};
 pub use self::local::{Reach, reach_from_outside};
 pub(crate) use self::local::{Site, probe_tasks};
 pub(super) use self::neighbours::Neighbours;
+pub(crate) use self::wiring::claim;
 pub(super) use self::wiring::probe_address;

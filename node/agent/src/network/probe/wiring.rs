@@ -27,7 +27,7 @@ pub(crate) fn probe_address(subnet: Ipv4Net) -> Ipv4Addr {
 }
 
 /// Takes a machine-wide lock by binding an abstract socket, which the kernel frees when the process exits.
-fn claim(name: &str) -> io::Result<UnixDatagram> {
+pub(crate) fn claim(name: &str) -> io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!(
         "quorate-probe-{name}"
     ))?)

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::net::UdpSocket;
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -13,11 +14,23 @@ use super::modes::Mode;
 use super::{Docker, labels, network, pause, task_network};
 use crate::clock;
 use crate::network::namespace;
+use crate::network::probe::claim;
 
+/// Its value names a lock that the container's creator holds while it needs the container.
 const LABEL: &str = "org.quorate.probe";
-/// A probe container older than this was left by a killed process, and is removed.
+/// A probe container older than this was left by a killed process, and is removed even if its lock cannot be checked.
 const LEFT_OVER_AFTER_S: i64 = 120;
 const START_LIMIT: Duration = Duration::from_secs(20);
+
+/// A lock is visible only in its own network namespace, so its name starts with the inode of that namespace.
+fn lock_prefix() -> io::Result<String> {
+    let inode = std::fs::metadata("/proc/thread-self/ns/net")?.ino();
+    Ok(format!("container-{inode}-"))
+}
+
+fn is_released(lock: &str) -> bool {
+    lock_prefix().is_ok_and(|prefix| lock.starts_with(&prefix)) && claim(lock).is_ok()
+}
 
 impl Docker {
     /// The reason why probes cannot run on this machine, if any.
@@ -43,7 +56,10 @@ impl Docker {
         let cannot =
             |why: String| io::Error::other(format!("cannot start a probe container: {why}"));
         let late = || format!("no answer from Docker in {START_LIMIT:?}");
-        let id = timeout(START_LIMIT, Box::pin(self.create_probe(network_mode))).await;
+        let (prefix, pid) = (lock_prefix()?, std::process::id());
+        let lock = format!("{prefix}{pid}-{}", clock::wall_ms());
+        let _held = claim(&lock)?;
+        let id = timeout(START_LIMIT, Box::pin(self.create_probe(network_mode, lock))).await;
         let id = id.unwrap_or_else(|_| Err(late())).map_err(cannot)?;
         let done = match timeout(START_LIMIT, Box::pin(self.start_probe(&id))).await {
             Ok(Ok(namespace)) => work(namespace).await,
@@ -55,7 +71,7 @@ impl Docker {
         done
     }
 
-    async fn create_probe(&self, network_mode: &str) -> Result<String, String> {
+    async fn create_probe(&self, network_mode: &str, lock: String) -> Result<String, String> {
         self.remove_left_over_probes().await;
         {
             let _turn = self.networks.acquire().await;
@@ -65,7 +81,7 @@ impl Docker {
         }
         let body = ContainerCreateBody {
             image: Some(pause::IMAGE.to_owned()),
-            labels: Some([(LABEL.to_owned(), "true".to_owned())].into()),
+            labels: Some([(LABEL.to_owned(), lock)].into()),
             host_config: Some(HostConfig {
                 network_mode: Some(network_mode.to_owned()),
                 log_config: Some(network::no_logs()),
@@ -105,14 +121,12 @@ impl Docker {
             .await
             .unwrap_or_default()
         {
+            let all = one.labels.unwrap_or_default();
             // A task definition can set the label too.
-            let is_task = one
-                .labels
-                .is_some_and(|all| all.contains_key(labels::INSTANCE));
-            if let Some(id) = one
-                .id
-                .filter(|_| !is_task && one.created.is_some_and(|at| at < before_s))
-            {
+            let is_left_over = !all.contains_key(labels::INSTANCE)
+                && (one.created.is_some_and(|at| at < before_s)
+                    || all.get(LABEL).is_some_and(|lock| is_released(lock)));
+            if let Some(id) = one.id.filter(|_| is_left_over) {
                 let _ = self.remove_holder(&id).await;
             }
         }
