@@ -123,14 +123,29 @@ pub(super) fn mentioning(folder: &Path) -> Vec<ProcessId> {
     })
 }
 
+/// The children of the task shims under `folder`. They include a task that has changed its working directory.
+pub(super) fn supervised_under(folder: &Path) -> Vec<ProcessId> {
+    let is_shim = |process: &ProcessId| {
+        fs::read(format!("/proc/{}/cmdline", process.pid))
+            .is_ok_and(|line| line.split(|byte| *byte == 0).nth(1) == Some(b"process-shim"))
+    };
+    let shims = mentioning(folder).into_iter().filter(is_shim);
+    let shims: Vec<u32> = shims.map(|shim| shim.pid.cast_unsigned()).collect();
+    if shims.is_empty() {
+        return Vec::new();
+    }
+    living(|pid| parent(pid).is_some_and(|parent| shims.contains(&parent)))
+}
+
+fn parent(pid: u32) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+    line.trim().parse().ok().filter(|pid| *pid != 0)
+}
+
 /// The PIDs of this process and its ancestors. An ancestor such as a shell or sudo may also have the cluster's directory in its arguments.
 fn self_and_ancestors() -> Vec<u32> {
-    let parent = |pid: &u32| {
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-        line.trim().parse().ok().filter(|pid| *pid != 0)
-    };
-    std::iter::successors(Some(std::process::id()), parent).collect()
+    std::iter::successors(Some(std::process::id()), |pid| parent(*pid)).collect()
 }
 
 /// The live processes whose PID satisfies `choose`, excluding this process and its ancestors.

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Stdio;
 
-use quorate_chaos::cluster::Runtime;
+use quorate_chaos::cluster::{ProcessId, Runtime};
 use quorate_client::{SessionEvent, TerminalSize};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::Operator;
@@ -122,6 +122,16 @@ async fn sessions_work(runtime: Runtime, has_plugin: bool) {
         assert!(page.contains("root:x:0"), "{page}");
     }
     terminal_is_resized(&cluster, &task).await;
+
+    // The server has changed its working directory, and must still end with the cluster.
+    let server = (runtime == Runtime::Process).then(|| {
+        let find = "for pid in $(pgrep -f '^busybox httpd'); do grep -qs $0 /proc/$pid/environ && echo $pid; done; true";
+        let found = quorate_tests::tools::run("sh", &["-c", find, &task]);
+        let pid = found.lines().next().and_then(|pid| pid.parse().ok());
+        pid.and_then(ProcessId::of).expect("the server runs")
+    });
+    drop(cluster);
+    assert!(!server.is_some_and(ProcessId::is_alive));
 }
 
 /// These clients disconnect before the engine knows the process id of their command.
