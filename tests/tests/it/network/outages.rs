@@ -40,19 +40,22 @@ async fn until_more_traffic(Shop { hosts, app, .. }: &Shop) {
 async fn slow_a_restarted_agent_removes_the_container_of_an_interrupted_probe() {
     let mut hosts = Hosts::start(|options| options.agents = 1).await;
     let list = format!(
-        "docker --host {} ps -q --filter label=org.quorate.probe",
+        "docker --host {} ps -aq --filter label=org.quorate.probe",
         hosts.docker_host("a1")
     );
     let probes = |hosts: &Hosts| hosts.on("a1", &list).unwrap();
     // The agent may have removed the container just before it is killed.
+    let mut attempts = 0;
     let left = loop {
+        attempts += 1;
+        assert!(attempts <= 10, "no kill has interrupted a probe");
         let operator = Operator::of(&hosts.cluster);
         let mut check = operator.command(&["network", "check"]).spawn().unwrap();
         while check.try_wait().unwrap().is_none() && probes(&hosts).is_empty() {}
         hosts.cluster.kill("a1").unwrap();
         check.kill().unwrap();
         check.wait().unwrap();
-        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         let left = probes(&hosts);
         hosts.cluster.start("a1").unwrap();
         hosts.cluster.serve().await;
