@@ -370,6 +370,8 @@ async function projects(page) {
   deployShop(key, "one", ["data"]);
   await backUpAndRestore(page, key);
   await rollBackProject(page, key);
+  // The log page polls with this session's CSRF token, which is refused as soon as the browser has the next session's cookie.
+  await visit(page, "projects");
   await page.goto(quorate(["console"]).trim());
   await see(page, "Overview", "h1");
 }
@@ -515,7 +517,7 @@ async function main() {
     page = await (await browser.newContext()).newPage();
     page.setDefaultTimeout(LIMIT_MS);
     const errors = [];
-    page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
+    page.on("console", (message) => message.type() === "error" && errors.push(`${message.text()} (${message.location().url})`));
     page.on("pageerror", (error) => errors.push(error.message));
     const link = report.match(/http\S+\/console\/enter\S+/)[0];
     await page.goto(link);
