@@ -1,8 +1,8 @@
 //! Cleans up the processes and containers that remain after a cluster's members have exited.
 //!
 //! Tasks outlive their agent by design, so they must be killed separately. A process belongs to the cluster if its working
-//! directory or one of its arguments is inside the cluster's directory, or if it is the child of such a shim. A container
-//! belongs to the cluster if its task ARN has the cluster's account.
+//! directory or one of its arguments is inside the cluster's directory. So do the children of the cluster's task shims.
+//! A container belongs to the cluster if its task ARN has the cluster's account.
 
 use std::fs;
 use std::io;
@@ -15,7 +15,7 @@ use rustix::process::Signal;
 
 use super::ClusterError;
 use super::error::failed_to;
-use super::process::{ProcessId, mentioning, supervised_under, working_under};
+use super::process::{ProcessId, children_of_shims, mentioning, working_under};
 
 /// How long a task's shim gets to notice that the task died, remove its cgroup and exit. After this time the shim is killed too.
 const SHIM_GRACE: Duration = Duration::from_secs(5);
@@ -68,8 +68,8 @@ fn end_within(directory: &Path, grace: Duration) -> usize {
     let start = Instant::now();
     loop {
         let mut tasks = working_under(directory);
-        tasks.extend(supervised_under(directory));
         let mut left = mentioning(directory);
+        tasks.extend(children_of_shims(&left));
         left.extend(&tasks);
         left.sort_unstable();
         left.dedup();

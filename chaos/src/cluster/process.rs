@@ -123,13 +123,13 @@ pub(super) fn mentioning(folder: &Path) -> Vec<ProcessId> {
     })
 }
 
-/// The children of the task shims under `folder`. They include a task that has changed its working directory.
-pub(super) fn supervised_under(folder: &Path) -> Vec<ProcessId> {
+/// The children of the task shims among `processes`. They include a task that has changed its working directory.
+pub(super) fn children_of_shims(processes: &[ProcessId]) -> Vec<ProcessId> {
     let is_shim = |process: &ProcessId| {
         fs::read(format!("/proc/{}/cmdline", process.pid))
             .is_ok_and(|line| line.split(|byte| *byte == 0).nth(1) == Some(b"process-shim"))
     };
-    let shims = mentioning(folder).into_iter().filter(is_shim);
+    let shims = processes.iter().copied().filter(is_shim);
     let shims: Vec<u32> = shims.map(|shim| shim.pid.cast_unsigned()).collect();
     if shims.is_empty() {
         return Vec::new();
