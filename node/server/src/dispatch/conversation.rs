@@ -152,16 +152,16 @@ fn last_message(ending: &EndReason) -> Option<Refused> {
     Some(refused(code, ending.to_string()))
 }
 
-/// Whether the disconnect has to be recorded. A node that shuts down does not record it: its agents reconnect elsewhere first.
+/// Whether the disconnect has to be recorded. A disconnected instance gets no tasks, so a node records nothing when it sends a healthy
+/// agent away, for example during a slow election. If that agent does not register again, the leader notices its silence.
 fn is_gone(ending: &EndReason) -> bool {
     match ending {
-        EndReason::StreamClosed
-        | EndReason::Silent
-        | EndReason::Stuck
+        EndReason::StreamClosed | EndReason::Silent | EndReason::Stuck | EndReason::Invalid(_) => {
+            true
+        }
+        EndReason::ShuttingDown
         | EndReason::Uncommitted(_)
         | EndReason::Backlog
-        | EndReason::Invalid(_) => true,
-        EndReason::ShuttingDown
         | EndReason::Superseded
         | EndReason::Gone
         | EndReason::Lapsed
@@ -194,4 +194,24 @@ async fn record_disconnect(dispatcher: &Dispatcher, me: &Enrolled) {
 
 fn count_registration(outcome: &'static str) {
     metrics::counter!("quorate_agent_registrations_total", "outcome" => outcome).increment(1);
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::ProposeError;
+
+    use super::*;
+
+    #[test]
+    fn slow_commits_make_an_agent_register_again_without_disconnecting_its_instance() {
+        for ending in [
+            EndReason::Uncommitted(ProposeError::Timeout),
+            EndReason::Uncommitted(ProposeError::Overloaded),
+            EndReason::Backlog,
+        ] {
+            let code = last_message(&ending).map(|refusal| refusal.code());
+            assert_eq!(code, Some(Code::Retry), "{ending}");
+            assert!(!is_gone(&ending), "{ending}");
+        }
+    }
 }
