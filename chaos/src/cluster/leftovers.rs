@@ -15,7 +15,7 @@ use rustix::process::Signal;
 
 use super::ClusterError;
 use super::error::failed_to;
-use super::process::{ProcessId, children_of_shims, mentioning, working_under};
+use super::process::{ProcessId, mentioning, tasks_under};
 
 /// How long a task's shim gets to notice that the task died, remove its cgroup and exit. After this time the shim is killed too.
 const SHIM_GRACE: Duration = Duration::from_secs(5);
@@ -67,9 +67,8 @@ pub(crate) fn end_mentioning(file: &Path) {
 fn end_within(directory: &Path, grace: Duration) -> usize {
     let start = Instant::now();
     loop {
-        let mut tasks = working_under(directory);
         let mut left = mentioning(directory);
-        tasks.extend(children_of_shims(&left));
+        let tasks = tasks_under(directory, &left);
         left.extend(&tasks);
         left.sort_unstable();
         left.dedup();

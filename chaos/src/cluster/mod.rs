@@ -226,9 +226,7 @@ impl Cluster {
     /// The running task processes of all agents that use the process runtime.
     #[must_use]
     pub fn task_processes(&self) -> Vec<ProcessId> {
-        let mut processes = process::working_under(&self.directory);
-        processes.sort_unstable();
-        processes
+        process::tasks_under(&self.directory, &process::mentioning(&self.directory))
     }
 
     /// The running task processes of one agent that uses the process runtime.
@@ -236,9 +234,8 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Unknown`].
     pub fn task_processes_of(&self, agent: &str) -> Result<Vec<ProcessId>, ClusterError> {
-        let mut processes = process::working_under(&self.member(agent)?.data_dir(&self.directory));
-        processes.sort_unstable();
-        Ok(processes)
+        let folder = self.member(agent)?.data_dir(&self.directory);
+        Ok(process::tasks_under(&folder, &process::mentioning(&folder)))
     }
 
     /// Starts a member that is down.

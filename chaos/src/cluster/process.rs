@@ -108,8 +108,17 @@ impl ProcessId {
     }
 }
 
+/// The task processes of the agents under `folder`, sorted. `mentioning` is the result of [`mentioning`] for that folder.
+pub(super) fn tasks_under(folder: &Path, mentioning: &[ProcessId]) -> Vec<ProcessId> {
+    let mut tasks = working_under(folder);
+    tasks.extend(children_of_shims(mentioning));
+    tasks.sort_unstable();
+    tasks.dedup();
+    tasks
+}
+
 /// Every process whose working directory lies under `folder`.
-pub(super) fn working_under(folder: &Path) -> Vec<ProcessId> {
+fn working_under(folder: &Path) -> Vec<ProcessId> {
     living(|pid| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(folder)))
 }
 
@@ -124,7 +133,7 @@ pub(super) fn mentioning(folder: &Path) -> Vec<ProcessId> {
 }
 
 /// The children of the task shims among `processes`. They include a task that has changed its working directory.
-pub(super) fn children_of_shims(processes: &[ProcessId]) -> Vec<ProcessId> {
+fn children_of_shims(processes: &[ProcessId]) -> Vec<ProcessId> {
     let is_shim = |process: &ProcessId| {
         fs::read(format!("/proc/{}/cmdline", process.pid))
             .is_ok_and(|line| line.split(|byte| *byte == 0).nth(1) == Some(b"process-shim"))

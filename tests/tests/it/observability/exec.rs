@@ -123,13 +123,14 @@ async fn sessions_work(runtime: Runtime, has_plugin: bool) {
     }
     terminal_is_resized(&cluster, &task).await;
 
-    // The server has changed its working directory, and must still end with the cluster.
+    // The server has changed its working directory, and must still count as a task and end with the cluster.
     let server = (runtime == Runtime::Process).then(|| {
         let find = "for pid in $(pgrep -f '^busybox httpd'); do grep -qs $0 /proc/$pid/environ && echo $pid; done; true";
         let found = quorate_tests::tools::run("sh", &["-c", find, &task]);
         let pid = found.lines().next().and_then(|pid| pid.parse().ok());
         pid.and_then(ProcessId::of).expect("the server runs")
     });
+    assert!(server.is_none_or(|server| cluster.task_processes().contains(&server)));
     drop(cluster);
     assert!(!server.is_some_and(ProcessId::is_alive));
 }
