@@ -18,6 +18,7 @@ from machines import (
     boto3,
     found,
     main,
+    make_first_node_leader,
     office,
     read_log,
     token,
@@ -87,7 +88,7 @@ def airflow():
         results = [pool.submit(run, number) for number in range(50)]
         until("the queue in the status", lambda: "Tasks that wait for capacity" in office.attempt("quorate status").stdout)
         until("ten results", lambda: sum(result.done() for result in results) >= 10, 240)
-        assert re.search(r"^1 .*leader", office.sh("quorate node ls").lower(), re.MULTILINE)
+        make_first_node_leader()
         office.sh("pkill -9 -f 'quorate [i]nit'")
         assert [result.result() for result in results] == [f"result {number}" for number in range(50)]
 

@@ -10,7 +10,17 @@ import time
 
 from botocore.exceptions import ClientError
 from fis_tasks import PORT, Cluster
-from machines import HOME, OFFICE, boto3, found, main, office, read_log, until
+from machines import (
+    HOME,
+    OFFICE,
+    boto3,
+    found,
+    main,
+    make_first_node_leader,
+    office,
+    read_log,
+    until,
+)
 
 BLACKHOLE = "ecs:task-network-blackhole-port"
 LOSS = "ecs:task-network-packet-loss"
@@ -222,6 +232,7 @@ def election():
         cluster.machine.stop_agent()
         cluster.machine.run_agent(flags=cluster.agent_flags)
         until("another session", lambda before=registrations: read_log("worker").count("registered") > before)
+    make_first_node_leader()
     cluster.fis = boto3.client("fis", endpoint_url=f"https://{OFFICE}:2570")
     experiment = target.suffers(ISOLATE, 45)
     experiment.reaches("running")

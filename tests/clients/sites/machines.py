@@ -101,6 +101,16 @@ def start_first_node(shell, init):
     return ecs
 
 
+def make_first_node_leader():
+    """A busy machine may have elected another leader since the cluster started."""
+
+    def leads():
+        office.attempt("quorate node transfer 1")
+        return re.search(r"^1 +LEADER ", office.attempt("quorate node ls").stdout, re.MULTILINE)
+
+    until("node 1 leads", leads)
+
+
 def token(command="quorate token create"):
     return re.search(r"qrt1\.\S+", office.sh(command))[0]
 
