@@ -16,7 +16,7 @@ pub struct Asset {
 }
 
 const FILES: [(&str, &str, &str); 6] = [
-    // xterm.js 5.5.0 and its fit add-on, as published.
+    // xterm.js 6.0.0 and its fit add-on 0.11.0, as published but without the links to their source maps.
     (
         "xterm.js",
         "text/javascript; charset=utf-8",
