@@ -91,7 +91,7 @@ need_python() {
 need_moto() {
     need python3 python3
     python3 -c 'import ensurepip, venv' 2>/dev/null || install python3-venv
-    local what='moto[ec2,ecs,server]==5.2.5' stamp="$cache/moto/what"
+    local what='moto[ec2,ecs,server]==5.2.7' stamp="$cache/moto/what"
     if [ "$(cat "$stamp" 2>/dev/null)" != "$what" ]; then
         echo "installing $what" >&2
         rm -rf "$cache/moto"
@@ -212,7 +212,6 @@ need_firewalls() {
     { "${apt[@]}" || { apt-get update -qq && "${apt[@]}"; }; } </dev/null >&2 || fail "ufw and firewalld could not be fetched"
 }
 
-# need_crate NAME VERSION: a cargo subcommand. One that is missing is built into the cache.
 # Unpacks Debian's cloud kernel into the cache, without installing it.
 need_kernel() {
     [ ! -d "$cache/kernel" ] || return 0
@@ -225,11 +224,13 @@ need_kernel() {
     mv "$scratch/kernel" "$cache/kernel"
 }
 
+# need_crate NAME VERSION: a cargo subcommand. One that is missing is built into the cache.
 need_crate() {
-    export PATH="$PATH:$cache/tools/bin"
+    local home="$cache/tools/$1-$2"
+    export PATH="$PATH:$home/bin"
     command -v "$1" >/dev/null && return
-    echo "building $1 $2 into $cache/tools" >&2
-    cargo install --quiet --locked --debug --root "$cache/tools" --target-dir "$scratch/$1" "$1@$2" || fail "$1 could not be installed"
+    echo "building $1 $2 into $home" >&2
+    cargo install --quiet --locked --debug --root "$home" --target-dir "$scratch/$1" "$1@$2" || fail "$1 could not be installed"
 }
 
 need_cargo() {

@@ -24,7 +24,7 @@ jobs:
       - if: inputs.job == 'full'
         uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - if: inputs.job == 'full'
         uses: mamba-org/setup-micromamba@v2
       - run: .ci/hosted "$JOB"
