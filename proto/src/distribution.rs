@@ -1,11 +1,8 @@
 //! The distribution of a metric's values, from which percentiles are computed. It is a DDSketch: each bin counts the values that are
 //! within 2 % of the bin's value.
 //!
-//! The library maps values to bins. Its own store is dense and has no weights, so the bins are kept here, sorted by key.
-
-use std::sync::LazyLock;
-
-use sketches_ddsketch::Config;
+//! The bins are sorted by key. Keys are stored and sent between nodes, so the mapping from values to keys must never change.
+//! It is defined here because releases of the crate `sketches-ddsketch` differ by one in their keys.
 
 use crate::monitoring::Bin;
 
@@ -13,14 +10,24 @@ use crate::monitoring::Bin;
 /// Only bins with samples are stored, at 8 bytes each.
 pub const BINS_MAX: usize = 1024;
 
-static MAPPING: LazyLock<Config> =
-    LazyLock::new(|| Config::new(0.02, BINS_MAX as u32, f64::MIN_POSITIVE));
+const ACCURACY: f64 = 0.02;
+/// The bin `key` ends at `(1 + GROWTH) ^ key`, and begins where the bin before it ends.
+const GROWTH: f64 = 2.0 * ACCURACY / (1.0 - ACCURACY);
+
+fn key_of(value: f64) -> i32 {
+    (value.ln() / GROWTH.ln_1p()).ceil() as i32
+}
+
+/// The value that is within `ACCURACY` of both ends of the bin.
+fn value_of(key: i32) -> f64 {
+    (f64::from(key) * GROWTH.ln_1p()).exp() * (2.0 / (1.0 + (1.0 + GROWTH)))
+}
 
 /// The bin for `count` samples of a value. As in CloudWatch, negative values have no percentiles.
 #[must_use]
 pub fn bin(value: f64, count: f64) -> Option<Bin> {
     (value >= 0.0).then(|| Bin {
-        key: MAPPING.key(value),
+        key: key_of(value),
         count: count as f32,
     })
 }
@@ -48,12 +55,20 @@ pub fn percentile(bins: &[Bin], percent: f64) -> Option<f64> {
         seen += f64::from(it.count);
         seen >= rank
     });
-    found.or(bins.last()).map(|it| MAPPING.value(it.key))
+    found.or(bins.last()).map(|it| value_of(it.key))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_keys_keep_their_meaning() {
+        for (value, key) in [(0.0, i32::MIN), (0.002, -155), (1.0, 0), (250.0, 139)] {
+            assert_eq!(bin(value, 1.0).unwrap().key, key, "{value}");
+        }
+        assert_eq!(percentile(&[Bin { key: 0, count: 1.0 }], 50.0), Some(0.98));
+    }
 
     #[test]
     fn high_percentiles_stay_within_two_percent_of_a_wide_distribution() {

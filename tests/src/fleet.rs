@@ -2,7 +2,6 @@
 //! Benchmarks use them to measure the control plane without the cost of starting processes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -274,7 +273,7 @@ impl Runtime for Table {
         self.network.clone().map(|member| member as _)
     }
 
-    async fn watch(&self, poke: Arc<Notify>) -> Infallible {
+    async fn watch(&self, poke: Arc<Notify>) -> ! {
         *self.changed.lock().unwrap_or_else(PoisonError::into_inner) = Some(poke);
         std::future::pending().await
     }

@@ -111,11 +111,11 @@ pub(super) fn names(options: &ClusterOptions) -> Vec<String> {
 
 /// Node addresses on the loopback interface. Each node takes three of `ports`.
 pub(super) fn on_loopback(ports: &[u16]) -> Vec<Addresses> {
-    let nodes = ports.chunks_exact(3);
-    let at = |ports: &[u16]| Addresses {
-        api: local(ports[0]),
-        peer: local(ports[1]),
-        health: local(ports[2]),
+    let nodes = ports.as_chunks().0.iter();
+    let at = |&[api, peer, health]: &[u16; 3]| Addresses {
+        api: local(api),
+        peer: local(peer),
+        health: local(health),
     };
     nodes.map(at).collect()
 }

@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::{SmallRng, SysRng};
+use rand::{RngExt, SeedableRng};
 
 /// The agent's wall clock, used for timestamps that people see. Only one decision depends on it: when to remove ended containers,
 /// because runtimes report exits in wall time. That removal may safely be late.
@@ -74,5 +74,5 @@ pub(crate) fn index_below(count: usize) -> usize {
 
 #[expect(clippy::disallowed_methods, reason = "the only source of randomness")]
 fn new_rng() -> SmallRng {
-    SmallRng::from_os_rng()
+    SmallRng::try_from_rng(&mut SysRng).expect("the kernel has random numbers")
 }

@@ -4,7 +4,6 @@
 //! Tasks on the host's network can reach the port, so the proxy has no credentials of its own. Each request's password is a token
 //! that a node issued for one repository.
 
-use std::convert::Infallible;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -178,9 +177,7 @@ async fn serve(listener: TcpListener, nodes: Arc<Nodes>, layers: Arc<LayerCache>
                 Arc::clone(&layers),
                 request.into_parts().0,
             );
-            async {
-                Ok::<_, Infallible>(responding.await.unwrap_or_else(|status| refusal(&status)))
-            }
+            async { Ok::<_, !>(responding.await.unwrap_or_else(|status| refusal(&status))) }
         });
         connections.spawn(
             hyper::server::conn::http1::Builder::new()

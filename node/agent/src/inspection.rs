@@ -2,7 +2,6 @@
 //! the node's orders to mark or delete those copies. A *mark* records whether a copy was written to or superseded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -151,7 +150,7 @@ impl Inspection {
     }
 
     /// Runs the background checks until the future is dropped.
-    pub(crate) async fn run<R: Runtime>(self: Arc<Self>, runtime: Arc<R>) -> Infallible {
+    pub(crate) async fn run<R: Runtime>(self: Arc<Self>, runtime: Arc<R>) -> ! {
         tokio::select! {
             never = self.check_machine(&*runtime) => never,
             never = self.follow_volumes(&*runtime) => never,
@@ -159,7 +158,7 @@ impl Inspection {
         }
     }
 
-    async fn check_machine(&self, runtime: &impl Runtime) -> Infallible {
+    async fn check_machine(&self, runtime: &impl Runtime) -> ! {
         loop {
             let found = runtime.check_machine().await;
             let before = self.known.lock().health.replace(found.clone());
@@ -173,7 +172,7 @@ impl Inspection {
         }
     }
 
-    async fn follow_volumes(&self, runtime: &impl Runtime) -> Infallible {
+    async fn follow_volumes(&self, runtime: &impl Runtime) -> ! {
         let mut wait = LIST_EVERY;
         loop {
             let has_changed = timeout(wait, self.volumes_changed.notified()).await.is_ok();
@@ -218,7 +217,7 @@ impl Inspection {
     }
 
     /// Measures the copies in a separate loop. Measuring can take minutes, and must not delay a mark that a volume move waits for.
-    async fn measure_volumes(&self, runtime: &impl Runtime) -> Infallible {
+    async fn measure_volumes(&self, runtime: &impl Runtime) -> ! {
         loop {
             let _ = timeout(MEASURE_EVERY, self.listing_changed.notified()).await;
             let copies = self.known.lock().copies.clone().unwrap_or_default();

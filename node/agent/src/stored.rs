@@ -3,7 +3,6 @@
 //! The file is written in the background. The agent sends no reports while the file still lists a stopped task. A reboot
 //! therefore never restarts a task that the cluster knows to be stopped.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::fs::File;
 use std::io;
@@ -174,9 +173,9 @@ impl Stored {
     }
 
     /// Writes every change, until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn run(self: Arc<Self>) -> ! {
         let Some(store) = &self.store else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         loop {
             self.changed.notified().await;

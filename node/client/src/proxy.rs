@@ -35,12 +35,11 @@ impl HttpProxy {
     pub fn new(url: &str, no_proxy: &str) -> Self {
         let proxy = Matcher::builder()
             .https(url.trim())
-            .build()
+            .build_lossy()
             .intercept(&Uri::from_static("https://host"));
-        // The matcher applies `*` only to names.
         let no_proxy = no_proxy.split([',', ' ']).map(|it| {
             if it == "*" {
-                "*,0.0.0.0/0,::/0"
+                it
             } else {
                 without_port(it.trim_start_matches('*'))
             }
@@ -61,7 +60,7 @@ impl HttpProxy {
             exceptions: Matcher::builder()
                 .https(PLACEHOLDER)
                 .no(Vec::from_iter(no_proxy).join(","))
-                .build(),
+                .build_lossy(),
         }
     }
 

@@ -58,7 +58,7 @@ pub use self::build::Build;
 use self::item::{Item, Result};
 pub use self::notes::Notes;
 pub use self::service::may_complete;
-pub use self::specification::CONTENT_BYTES_MAX;
+pub use self::specification::{CONTENT_BYTES_MAX, walked};
 use self::variables::Variables;
 
 /// The default file names, in Compose's order of preference.

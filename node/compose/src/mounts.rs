@@ -92,7 +92,7 @@ impl Reader {
                 .partition(|option| option.starts_with("size="));
             let size = Item {
                 value: sizes.first().map(|size| &size["size=".len()..]).into(),
-                ..one.clone()
+                ..one
             };
             mounts.tmpfs.push(json!({"containerPath": path, "size": size.mib()?.unwrap_or(TMPFS_DEFAULT_MIB), "mountOptions": options}));
         }

@@ -46,7 +46,7 @@ fn hashes(path: &Path, seed: Option<&Seed>) -> io::Result<[String; 2]> {
         .into_iter()
         .filter_entry(|it| it.file_name() != ".git" && !mount_points.contains(&name(it.path())))
         .take(ENTRIES_MAX)
-        .map(|found| found.and_then(|it| Ok((it.metadata()?, it.into_path()))))
+        .map(walked)
         .collect::<Result<Vec<_>, _>>()?;
     let bytes = entries
         .iter()
@@ -83,6 +83,24 @@ fn hashes(path: &Path, seed: Option<&Seed>) -> io::Result<[String; 2]> {
         }
     }
     Ok([hasher, permissions].map(finish))
+}
+
+/// The metadata and the path of an entry that `WalkDir` found. An error names the path and the cause.
+pub fn walked(
+    found: Result<walkdir::DirEntry, walkdir::Error>,
+) -> io::Result<(fs::Metadata, PathBuf)> {
+    let named = |path: &Path, cause: &io::Error| {
+        io::Error::new(cause.kind(), format!("{}: {cause}", path.display()))
+    };
+    let entry = found.map_err(|error| match error.path().zip(error.io_error()) {
+        Some((path, cause)) => named(path, cause),
+        None => error.into(),
+    });
+    let path = entry?.into_path();
+    let metadata = path
+        .symlink_metadata()
+        .map_err(|cause| named(&path, &cause))?;
+    Ok((metadata, path))
 }
 
 /// Reduces a Git URL to `HOST/PATH`, without the credentials that the URL may contain.

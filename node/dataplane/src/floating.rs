@@ -4,7 +4,6 @@
 //! reply to its probes. If there are two holders, the lower MAC address wins. The kernel removes the address unless it is
 //! renewed, so a dead process releases it.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
@@ -14,7 +13,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use ipnet::Ipv4Net;
-use rtnetlink::packet_route::address::{AddressAttribute, CacheInfo};
+use rtnetlink::AddressMessageBuilder;
 use rtnetlink::packet_route::link::LinkFlags;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
@@ -164,21 +163,21 @@ impl FloatingAddress {
     }
 
     /// Takes part in the election until it is dropped, or the kernel refuses the address.
-    pub async fn run(self) -> io::Result<Infallible> {
+    pub async fn run(self) -> io::Result<!> {
         let (connection, netlink, _) = rtnetlink::new_connection()?;
         tokio::select! {
-            () = connection => Err(io::Error::other("the netlink socket closed")),
+            _ = connection => Err(io::Error::other("the netlink socket closed")),
             ended = self.compete(&netlink) => ended,
         }
     }
 
     async fn has_carrier(&self, netlink: &rtnetlink::Handle) -> bool {
-        let links = netlink.link().get().match_index(self.link).execute();
+        let links = netlink.link().dump().match_ifindex(self.link).execute();
         let link = std::pin::pin!(links).next().await;
         matches!(link, Some(Ok(link)) if link.header.flags.contains(LinkFlags::LowerUp))
     }
 
-    async fn compete(&self, netlink: &rtnetlink::Handle) -> io::Result<Infallible> {
+    async fn compete(&self, netlink: &rtnetlink::Handle) -> io::Result<!> {
         let mut candidate = Candidate {
             mac: self.mac,
             is_holder: self.is_held.load(Ordering::Relaxed),
@@ -187,11 +186,10 @@ impl FloatingAddress {
         };
         let (mut ticks, mut frame) = (interval(TICK), [0; 64]);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let add = || {
-            netlink
-                .address()
-                .add(self.link, self.address.into(), 32)
-                .replace()
+        let address = || {
+            AddressMessageBuilder::<Ipv4Addr>::new()
+                .ifindex(self.link)
+                .address(self.address, 32)
         };
         loop {
             // Read frames first. After this process was paused, queued frames may show that the holder is still alive.
@@ -201,7 +199,7 @@ impl FloatingAddress {
                     let other = read.ok().and_then(|length| user_of(&frame[..length], self.address)).filter(|mac| *mac != self.mac);
                     if other.is_some_and(|other| candidate.hear(other, Instant::now())) {
                         warn!(address = %self.address, "another machine holds the floating address");
-                        let _ = netlink.address().del(add().message_mut().clone()).execute().await;
+                        let _ = netlink.address().del(address().build()).execute().await;
                     }
                 }
                 _ = ticks.tick() => {}
@@ -215,12 +213,8 @@ impl FloatingAddress {
                 }
                 Step::Probe => Some(Ipv4Addr::UNSPECIFIED),
                 Step::Announce => {
-                    let (mut renewal, mut lifetime) = (add(), CacheInfo::default());
-                    (lifetime.ifa_valid, lifetime.ifa_preferred) = (LIFETIME_S, LIFETIME_S);
-                    renewal
-                        .message_mut()
-                        .attributes
-                        .push(AddressAttribute::CacheInfo(lifetime));
+                    let message = address().lifetimes(LIFETIME_S, LIFETIME_S).build();
+                    let renewal = netlink.address().replace(message);
                     renewal.execute().await.map_err(io::Error::other)?;
                     Some(self.address)
                 }

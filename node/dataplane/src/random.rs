@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 
 use rand::SeedableRng as _;
-use rand::rngs::SmallRng;
+use rand::rngs::{SmallRng, SysRng};
 
 thread_local! {
-    static GENERATOR: RefCell<SmallRng> = RefCell::new(SmallRng::from_os_rng());
+    static GENERATOR: RefCell<SmallRng> = RefCell::new(SmallRng::try_from_rng(&mut SysRng).expect("the kernel has random numbers"));
 }
 
 pub(crate) fn draw<T>(from: impl FnOnce(&mut SmallRng) -> T) -> T {

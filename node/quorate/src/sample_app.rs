@@ -1,7 +1,6 @@
 //! `quorate sample-app`: a tiny HTTP server for demonstrations. It reports which task answered, logs each request, and shuts down
 //! gracefully.
 
-use std::convert::Infallible;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -59,9 +58,7 @@ pub(crate) async fn run(args: &SampleAppArgs) -> Result<(), Failure> {
                 let response = Response::builder()
                     .header(CONTENT_TYPE, "application/json")
                     .body(Full::new(greeting.clone()));
-                std::future::ready(Ok::<_, Infallible>(
-                    response.expect("a constant header is a header"),
-                ))
+                std::future::ready(Ok::<_, !>(response.expect("a constant header is a header")))
             });
             let connection = auto::Builder::new(TokioExecutor::new())
                 .serve_connection(TokioIo::new(stream), service)

@@ -133,7 +133,7 @@ impl ConsensusConfig {
     ///
     /// openraft's timers are off, because `election` sends heartbeats and starts elections. Its three time settings therefore
     /// only determine the heartbeat deadline, the vote deadline and the lease. openraft requires them to increase in that order,
-    /// so each is set as close to the lease as possible.
+    /// so each is set as close to the lease as possible. The transport enforces the deadlines.
     pub(crate) fn for_raft(&self, cluster: &str) -> Result<Arc<Config>, ConfigError> {
         let lease_ms = as_ms(self.timing().lease()).max(3);
         let config = Config {
@@ -143,8 +143,7 @@ impl ConsensusConfig {
             election_timeout_max: lease_ms,
             enable_tick: false,
             enable_elect: false,
-            // By default a restarted leader keeps leading in its old term. But its followers may have committed entries that never reached its own
-            // disk, and it would write other entries under the same ids. So it has to win an election like any other node.
+            // By default a restarted leader campaigns at once, which is before its peers have admitted it.
             enable_leader_restore: Some(false),
             max_payload_entries: APPEND_ENTRIES,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),

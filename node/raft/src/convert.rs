@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
-use openraft::errors::MembershipError;
+use openraft::errors::NodeNotFound;
 use prost::Message;
 use quorate_proto::peer;
 
@@ -20,8 +20,10 @@ pub(crate) enum ConvertError {
     Malformed { source: prost::DecodeError },
     #[error("a log entry lacks its log id")]
     NoLogId,
+    #[error("a membership has an empty set of voters")]
+    NoVoters,
     #[error("a membership lists voters that are not members")]
-    Membership { source: MembershipError<NodeId> },
+    Membership { source: NodeNotFound<NodeId> },
 }
 
 /// The log id as a message. With one leader per term the term alone names the leader, so `node` stays 0.
@@ -103,6 +105,9 @@ pub(crate) fn to_membership(membership: peer::Membership) -> Result<Membership, 
         .into_iter()
         .map(|voters| voters.nodes.into_iter().collect())
         .collect();
+    if configs.iter().any(BTreeSet::is_empty) {
+        return Err(ConvertError::NoVoters);
+    }
     let members: BTreeMap<NodeId, Member> = membership.members.into_iter().map(to_member).collect();
     Membership::new(configs, members).map_err(|source| ConvertError::Membership { source })
 }
@@ -237,5 +242,10 @@ mod tests {
             to_membership(unknown),
             Err(ConvertError::Membership { .. })
         ));
+        let empty = peer::Membership {
+            configs: vec![peer::VoterSet { nodes: vec![] }],
+            members: vec![],
+        };
+        assert!(matches!(to_membership(empty), Err(ConvertError::NoVoters)));
     }
 }

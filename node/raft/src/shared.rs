@@ -59,8 +59,6 @@ pub(crate) struct Shared {
     pub(crate) admitted_by: Mutex<BTreeSet<NodeId>>,
     /// When this node last received a message from a leader.
     pub(crate) last_leader_contact: Mutex<Instant>,
-    /// Held while Raft installs a snapshot.
-    pub(crate) installing: tokio::sync::Mutex<()>,
     /// Held while a change of the membership is decided and made.
     pub(crate) changing_membership: tokio::sync::Mutex<()>,
     pub(crate) leadership: watch::Receiver<Leadership>,

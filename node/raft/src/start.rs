@@ -208,7 +208,6 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         found: opened.found,
         admitted_by: Mutex::default(),
         last_leader_contact: Mutex::new(Instant::now()),
-        installing: tokio::sync::Mutex::default(),
         changing_membership: tokio::sync::Mutex::default(),
         leadership,
         stopped,

@@ -256,7 +256,7 @@ fn parse(node: u64, name: &str) -> Option<BackupFile> {
     let at = DateTime::strptime(TIME, at).ok()?;
     Some(BackupFile {
         name: name.to_owned(),
-        at: at.to_zoned(TimeZone::UTC).ok()?.timestamp(),
+        at: at.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp(),
         index: index.parse().ok()?,
     })
 }

@@ -1,7 +1,6 @@
 //! Runs a node: opens its resources, serves its listeners, and shuts everything down in order.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -230,7 +229,7 @@ fn is_other(config: &Config, known: &StoreIdentity) -> bool {
 }
 
 /// Calls `notify_alive` periodically, as long as Raft responds.
-async fn feed_watchdog(consensus: &Consensus, mut notify_alive: impl FnMut()) -> Infallible {
+async fn feed_watchdog(consensus: &Consensus, mut notify_alive: impl FnMut()) -> ! {
     let limit = std::env::var("WATCHDOG_USEC")
         .ok()
         .and_then(|it| it.parse::<std::num::NonZeroU64>().ok());

@@ -6,8 +6,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use jiff::Timestamp;
 use quorate_proto::agent::StepVolume;
+use rustic_core::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::encryption::{decrypt, encrypt};

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use jiff::Timestamp;
+use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{BlobType, IndexBlob, IndexFile, IndexPack};
 use rustic_core::{FileType, Id};
 use serde_json::json;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use jiff::Span;
 use quorate_proto::agent::findings::Pruning;
+use rustic_core::jiff::Span;
 use rustic_core::{FileType, LimitOption, OpenStatus, PruneOptions};
 
 use crate::Repository;

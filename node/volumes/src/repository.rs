@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::{Timestamp, Zoned};
 use quorate_proto::agent::{Findings, SavedVolume, StepVolume};
+use rustic_core::jiff::{Timestamp, Zoned};
 use rustic_core::repofile::{BlobType, Chunker, KeyId, SnapshotFile, SnapshotId, SnapshotSummary};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, KeyOptions, OpenStatus, RepairIndexOptions,

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use jiff::Timestamp;
+use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::Node;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;

@@ -1,6 +1,5 @@
 //! Lets a child process notice that its agent has died or hangs. The agent writes to the child's stdin at intervals.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use tokio::process::ChildStdin;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn send(stdin: &mut ChildStdin) -> Infallible {
+pub(crate) async fn send(stdin: &mut ChildStdin) -> ! {
     loop {
         let _ = stdin.write_all(b"\n").await;
         tokio::time::sleep(INTERVAL).await;

@@ -1,6 +1,5 @@
 //! The HTTP side of the metadata endpoint: accepting connections and routing requests.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +143,7 @@ impl<R: Runtime> Server<R> {
                 http::header::CONTENT_TYPE,
                 http::HeaderValue::from_static("application/json"),
             );
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())

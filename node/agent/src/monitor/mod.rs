@@ -21,7 +21,6 @@ mod usage;
 mod write_events;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +97,7 @@ impl Monitor {
     }
 
     /// Runs until dropped, which also stops the collectors. Call [`Self::note_listing`] first.
-    pub(crate) async fn run(self: Arc<Self>) -> Infallible {
+    pub(crate) async fn run(self: Arc<Self>) -> ! {
         struct StopCollectors(Arc<Monitor>);
         impl Drop for StopCollectors {
             fn drop(&mut self) {

@@ -1,7 +1,6 @@
 //! The on-disk log buffers (spools) of all containers: their shared disk limit, the order in which they are shipped, and their removal.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs;
 use std::io;
 use std::ops::Bound;
@@ -218,7 +217,7 @@ impl Spools {
     }
 }
 
-pub(super) async fn maintain(monitor: &Arc<Monitor>) -> Infallible {
+pub(super) async fn maintain(monitor: &Arc<Monitor>) -> ! {
     let (mut is_first, grown) = (true, &monitor.spools.grown);
     loop {
         let monitor = Arc::clone(monitor);

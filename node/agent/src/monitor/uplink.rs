@@ -1,6 +1,5 @@
 //! The connection for logs, metrics and requests for sessions. It goes to the node that has the agent's session, and moves with it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ impl Retries {
     }
 }
 
-pub(super) async fn run(monitor: &Arc<Monitor>) -> Infallible {
+pub(super) async fn run(monitor: &Arc<Monitor>) -> ! {
     let (mut contacts, mut sessions, mut readings, mut backoff) = (
         monitor.contact.subscribe(),
         Sessions::default(),
@@ -80,7 +79,7 @@ async fn serve(
     contact: &Contact,
     sessions: &mut Sessions,
     readings: &mut Readings,
-) -> Result<Infallible, Status> {
+) -> Result<!, Status> {
     let client = Client::new(monitor.connect.open(&contact.address).await?);
     let mut requests = client
         .clone()
@@ -102,7 +101,7 @@ async fn serve(
     }
 }
 
-async fn ship(monitor: &Arc<Monitor>, mut client: Client, token: &str) -> Infallible {
+async fn ship(monitor: &Arc<Monitor>, mut client: Client, token: &str) -> ! {
     let (mut last, mut backoff) = (String::new(), Retries::default());
     loop {
         match ship_batch(monitor, &mut client, token, &mut last).await {
@@ -161,12 +160,7 @@ async fn ship_batch(
 }
 
 /// Samples and reports resource usage periodically. A failed report is not retried.
-async fn report(
-    monitor: &Monitor,
-    mut client: Client,
-    token: &str,
-    readings: &mut Readings,
-) -> Infallible {
+async fn report(monitor: &Monitor, mut client: Client, token: &str, readings: &mut Readings) -> ! {
     let mut ticks = interval(if monitor.is_metered {
         Duration::from_secs(METERED_USAGE_EVERY_S)
     } else {

@@ -2,7 +2,6 @@
 //! gets only 128 instances by default.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::mem::MaybeUninit;
 use std::path::Path;
@@ -63,7 +62,7 @@ impl WriteEvents {
     }
 
     /// Delivers events until the future is dropped.
-    pub(super) async fn run(&self) -> Infallible {
+    pub(super) async fn run(&self) -> ! {
         if let Some(queue) = &self.queue {
             while queue.readable().await.is_ok() {
                 let _ = queue.try_io(|| self.deliver(queue));

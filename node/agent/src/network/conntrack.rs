@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use quorate_dataplane::STABLE_RANGE;
 use rtnetlink::packet_core::{
-    DefaultNla, Emitable as _, NLA_F_NESTED, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE,
-    NLMSG_ERROR, NlasIterator,
+    DefaultNla, NLA_F_NESTED, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, Nla as _, NlasIterator,
 };
 use socket2::{Socket, Type};
 
@@ -16,6 +15,8 @@ use super::drains::{Flow, FlowState};
 // From linux/netlink.h and linux/netfilter/nfnetlink_conntrack.h.
 const AF_NETLINK: i32 = 16;
 const NETLINK_NETFILTER: i32 = 12;
+const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
 const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
 const HEADER_BYTES: usize = 16;
@@ -81,8 +82,8 @@ impl Conntrack {
         attribute: &DefaultNla,
         mut take: impl FnMut(&[u8]),
     ) -> io::Result<()> {
-        let mut encoded = vec![0; attribute.buffer_len()];
-        attribute.emit(&mut encoded);
+        let mut encoded = Vec::new();
+        attribute.emit(&mut encoded).map_err(io::Error::other)?;
         let length = (HEADER_BYTES + IPV4.len() + encoded.len()) as u32;
         self.0.send(
             &[
@@ -138,11 +139,8 @@ pub(super) fn nftables_generation() -> Option<u32> {
 
 fn find<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     path.iter().try_fold(attributes, |bytes, kind| {
-        let found = NlasIterator::new(bytes)
-            .flatten()
-            .find(|one| one.kind() == *kind)?;
-        let length = found.length().into();
-        found.into_inner().get(4..length)
+        let mut all = NlasIterator::new(bytes).ok()?;
+        Some(all.find(|one| one.kind_bare() == *kind)?.value())
     })
 }
 

@@ -27,7 +27,6 @@ mod translations;
 mod wireguard;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -167,7 +166,7 @@ impl TaskNetwork {
     }
 
     /// Follows the table, repairs, and runs checks. It starts with the table on disk, so it needs no node.
-    pub(crate) async fn run(&self, docker: &Docker) -> Infallible {
+    pub(crate) async fn run(&self, docker: &Docker) -> ! {
         tokio::select! {
             never = self.reconcile() => never,
             never = self.checks.run(self, docker) => never,
@@ -175,7 +174,7 @@ impl TaskNetwork {
         }
     }
 
-    async fn reconcile(&self) -> Infallible {
+    async fn reconcile(&self) -> ! {
         let (mut repair_at, mut repairs) = (Instant::now(), 0_u32);
         loop {
             let is_due = Instant::now() >= repair_at;

@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd as _;
 
-use futures::TryStreamExt as _;
+use futures::{Stream, TryStreamExt as _};
 use ipnet::Ipv4Net;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::AddressAttribute;
@@ -21,7 +21,7 @@ use rtnetlink::packet_route::route::{
     RouteType,
 };
 use rtnetlink::{
-    AddressMessageBuilder, Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard,
+    Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard, NeighbourMessageBuilder,
     RouteMessageBuilder,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -32,6 +32,8 @@ use super::wireguard::Device;
 /// Marks our routes; `ip route show proto 81` lists them.
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(81);
 const VNI: u32 = 81;
+/// The kernel interrupts a dump whose table changes meanwhile, as when containers start.
+const DUMP_ATTEMPTS: usize = 20;
 
 pub(super) struct Netlink {
     handle: Handle,
@@ -78,23 +80,32 @@ fn failed(doing: &'static str) -> impl Fn(rtnetlink::Error) -> io::Error {
     }
 }
 
+/// Collects a dump, and repeats it if it was interrupted.
+async fn dump<T, S>(start: impl Fn() -> S) -> Result<Vec<T>, rtnetlink::Error>
+where
+    S: Stream<Item = Result<T, rtnetlink::Error>>,
+{
+    for _ in 1..DUMP_ATTEMPTS {
+        match start().try_collect().await {
+            Err(rtnetlink::Error::IncompleteDump) => {}
+            result => return result,
+        }
+    }
+    start().try_collect().await
+}
+
 impl Netlink {
     /// Opens a netlink socket in the calling thread's network namespace.
     pub(super) fn connect() -> io::Result<Self> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
         Ok(Self {
             handle,
-            _connection: AbortOnDropHandle::new(tokio::spawn(connection)),
+            _connection: AbortOnDropHandle::new(tokio::spawn(async { drop(connection.await) })),
         })
     }
 
     pub(super) async fn links(&self) -> io::Result<Vec<Link>> {
-        self.handle
-            .link()
-            .get()
-            .execute()
-            .map_ok(parse_link)
-            .try_collect()
+        dump(|| self.handle.link().dump().execute().map_ok(parse_link))
             .await
             .map_err(failed("list links"))
     }
@@ -103,7 +114,7 @@ impl Netlink {
         let found: Result<Vec<Link>, _> = self
             .handle
             .link()
-            .get()
+            .dump()
             .match_name(name)
             .execute()
             .map_ok(parse_link)
@@ -159,7 +170,7 @@ impl Netlink {
         // An explicit MAC address keeps udev from changing the link.
         let link = LinkVeth::new(outer, inner)
             .address(vec![0x02, 0x51, 0, 0, 0, 0])
-            .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)));
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]));
         self.handle
             .link()
             .add(link.build())
@@ -171,7 +182,7 @@ impl Netlink {
     pub(super) async fn set_up(&self, link: u32, mtu: u32) -> io::Result<()> {
         self.handle
             .link()
-            .set(LinkUnspec::new_with_index(link).mtu(mtu).up().build())
+            .set(LinkUnspec::new_with_ifindex(link).mtu(mtu).up().build())
             .execute()
             .await
             .map_err(failed("set a link up"))
@@ -180,7 +191,7 @@ impl Netlink {
     pub(super) async fn set_alias(&self, link: u32, alias: &str) -> io::Result<()> {
         self.handle
             .link()
-            .set(LinkUnspec::new_with_index(link).alias(alias).build())
+            .set(LinkUnspec::new_with_ifindex(link).alias(alias).build())
             .execute()
             .await
             .map_err(failed("name a link"))
@@ -188,7 +199,7 @@ impl Netlink {
 
     /// Deletes a link. Succeeds if the kernel has already removed the link together with its namespace.
     pub(super) async fn delete_link(&self, link: &Link) -> io::Result<()> {
-        match self.handle.link().del(link.index).execute().await {
+        match self.handle.link().del_ifindex(link.index).execute().await {
             Err(error) if self.link(&link.name).await?.is_some() => {
                 Err(failed("delete a link")(error))
             }
@@ -198,12 +209,7 @@ impl Netlink {
 
     /// Pairs of a link and an IPv4 address.
     pub(super) async fn addresses(&self) -> io::Result<Vec<(u32, Ipv4Addr)>> {
-        let all: Vec<_> = self
-            .handle
-            .address()
-            .get()
-            .execute()
-            .try_collect()
+        let all = dump(|| self.handle.address().dump().execute())
             .await
             .map_err(failed("list addresses"))?;
         let local = |attribute: &AddressAttribute| match attribute {
@@ -219,21 +225,16 @@ impl Netlink {
     pub(super) async fn add_address(&self, link: u32, address: Ipv4Addr) -> io::Result<()> {
         self.handle
             .address()
-            .add(link, address.into(), 32)
-            .replace()
+            .replace_ip(link, address.into(), 32)
             .execute()
             .await
             .map_err(failed("add an address"))
     }
 
     pub(super) async fn delete_address(&self, link: u32, address: Ipv4Addr) -> io::Result<()> {
-        let message = AddressMessageBuilder::<Ipv4Addr>::new()
-            .index(link)
-            .address(address, 32)
-            .build();
         self.handle
             .address()
-            .del(message)
+            .del_ip(link, address.into(), 32)
             .execute()
             .await
             .map_err(failed("delete an address"))
@@ -241,12 +242,10 @@ impl Netlink {
 
     /// The routes of the main table, each with whether it is ours.
     pub(super) async fn routes(&self) -> io::Result<Vec<(Route, bool)>> {
-        let dump = self
-            .handle
-            .route()
-            .get(RouteMessageBuilder::<Ipv4Addr>::new().build())
-            .execute();
-        let all: Vec<RouteMessage> = dump.try_collect().await.map_err(failed("list routes"))?;
+        let routes = self.handle.route();
+        let all = dump(|| routes.dump().match_family(AddressFamily::Inet).execute())
+            .await
+            .map_err(failed("list routes"))?;
         // The kernel also lists what it has cached about single addresses, such as a path's MTU.
         let main = all.iter().filter(|one| {
             one.header.table == RouteHeader::RT_TABLE_MAIN
@@ -267,8 +266,7 @@ impl Netlink {
         };
         self.handle
             .route()
-            .add(message.build())
-            .replace()
+            .replace(message.build())
             .execute()
             .await
             .map_err(failed("add a route"))
@@ -291,18 +289,14 @@ impl Netlink {
         mut wanted: BTreeMap<Ipv4Addr, Vec<u8>>,
     ) -> io::Result<()> {
         let (neighbours, family) = (
-            self.handle.neighbours(),
+            self.handle.neighbour(),
             if table == Neighbours::Arp {
                 AddressFamily::Inet
             } else {
                 AddressFamily::Bridge
             },
         );
-        let all: Vec<_> = neighbours
-            .get()
-            .set_address_family(family)
-            .execute()
-            .try_collect()
+        let all = dump(|| neighbours.dump().match_family(family).execute())
             .await
             .map_err(failed("list neighbours"))?;
         for found in all.into_iter().filter(|one| {
@@ -314,9 +308,6 @@ impl Netlink {
                 match attribute {
                     NeighbourAttribute::Destination(NeighbourAddress::Inet(one)) => {
                         address = Some(*one);
-                    }
-                    NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-                        address = <[u8; 4]>::try_from(&bytes[..]).ok().map(Ipv4Addr::from);
                     }
                     NeighbourAttribute::LinkLayerAddress(one) => mac = Some(one),
                     _ => {}
@@ -332,17 +323,17 @@ impl Netlink {
             }
         }
         for (address, mac) in wanted {
-            let request = match table {
-                Neighbours::Arp => neighbours
-                    .add(link, address.into())
-                    .link_layer_address(&mac),
-                Neighbours::Fdb => neighbours
-                    .add_bridge(link, &mac)
-                    .destination(address.into())
-                    .flags(NeighbourFlags::Own),
+            let entry = NeighbourMessageBuilder::new()
+                .ifindex(link)
+                .family(family)
+                .destination(address.into())
+                .link_layer_address(&mac);
+            let entry = match table {
+                Neighbours::Arp => entry,
+                Neighbours::Fdb => entry.flags(NeighbourFlags::Own),
             };
-            request
-                .replace()
+            neighbours
+                .replace(entry.build())
                 .execute()
                 .await
                 .map_err(failed("add a neighbour"))?;

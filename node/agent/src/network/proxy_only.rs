@@ -1,6 +1,5 @@
 //! Runs the data plane on an instance that has not joined the task network. Such an instance needs it only to serve load balancers.
 
-use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ impl ProxyOnly {
         Dataplane::new(config, None).map(Self)
     }
 
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         let (mut journal, mut table) = JournalWriter::open(&self.0.directory);
         loop {
             let changes = table.apply_all(self.0.take_updates());

@@ -1,7 +1,6 @@
 //! The trait that every container runtime implements. Methods with a default are for features that a runtime need not have.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::future::{Future, ready};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -101,7 +100,7 @@ pub trait Runtime: Send + Sync + 'static {
     fn remove(&self, runtime_id: &str) -> impl Future<Output = Result<(), RuntimeError>> + Send;
 
     /// Notifies whenever a container's state or health may have changed. Runs until dropped. It may miss events, because the agent also polls.
-    fn watch(&self, wakeup: Arc<Notify>) -> impl Future<Output = Infallible> + Send;
+    fn watch(&self, wakeup: Arc<Notify>) -> impl Future<Output = !> + Send;
 
     /// Whether the runtime answers, and has announced every change of its containers through [`Self::watch`], as far as it can tell.
     /// The agent then skips a periodic listing. After `false`, the agent lists the containers.

@@ -1,7 +1,6 @@
 //! Tests the agent's loop with a fake runtime, network, identity store and clock.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::io;
 use std::path::Path;
@@ -143,7 +142,7 @@ impl Runtime for Machine {
         Ok(())
     }
 
-    async fn watch(&self, _wakeup: Arc<Notify>) -> Infallible {
+    async fn watch(&self, _wakeup: Arc<Notify>) -> ! {
         pending().await
     }
 }

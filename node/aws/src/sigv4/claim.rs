@@ -257,7 +257,7 @@ fn parse_signature(hex: &str) -> Option<[u8; 32]> {
         _ => None,
     };
     let mut signature = [0; 32];
-    for (byte, pair) in signature.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in signature.iter_mut().zip(digits.as_chunks::<2>().0) {
         *byte = value(pair[0])? << 4 | value(pair[1])?;
     }
     Some(signature)

@@ -97,7 +97,7 @@ fn moment(cx: &Context, parameter: &str) -> Result<Option<i64>> {
     };
     let ago = || {
         Timestamp::from_second(cx.clock_s as i64)?
-            .to_zoned(jiff::tz::TimeZone::UTC)
+            .to_zoned_datetime(jiff::tz::TimeZone::UTC)
             .checked_sub(text.parse::<jiff::Span>()?.abs())
             .map(|it| it.timestamp())
     };

@@ -455,8 +455,7 @@ fn port(member: &Member, prefix: &str) -> Option<u16> {
 
 fn sample<T>(service: &wire::Name, all: impl Iterator<Item = T>) -> Vec<T> {
     crate::random::draw(|generator| {
-        let mut chosen =
-            all.choose_multiple(generator, service.answers_max.min(u8::MAX.into()) as usize);
+        let mut chosen = all.sample(generator, service.answers_max.min(u8::MAX.into()) as usize);
         chosen.shuffle(generator);
         chosen
     })

@@ -19,47 +19,10 @@ const KEPT_MAX_BYTES: usize = 64 << 10;
 pub(super) type BodyError = Box<dyn Error + Send + Sync>;
 pub(super) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
-/// A received body that reports truncation as an error. hyper itself treats `RST_STREAM(NO_ERROR)` as a normal end.
-pub(super) struct PeerBody {
-    body: Incoming,
-    is_http2: bool,
-}
-
-impl PeerBody {
-    pub(super) fn new(body: Incoming, version: http::Version) -> Self {
-        Self {
-            body,
-            is_http2: version == http::Version::HTTP_2,
-        }
-    }
-}
-
-impl Body for PeerBody {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        match Pin::new(&mut self.body).poll_frame(cx) {
-            Poll::Ready(None) if self.is_http2 && !self.is_end_stream() => {
-                Poll::Ready(Some(Err("the stream was reset before its end".into())))
-            }
-            polled => polled.map_err(Into::into),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
 /// A body that is streamed, fixed or empty.
 pub(super) enum Payload {
     Fixed(Option<Bytes>),
-    Streamed(PeerBody),
+    Streamed(Incoming),
     Upload(UploadReader),
 }
 
@@ -82,7 +45,7 @@ impl Body for Payload {
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
         match self.get_mut() {
             Self::Fixed(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Streamed(body) => Pin::new(body).poll_frame(cx),
+            Self::Streamed(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Upload(reader) => reader.poll(cx),
         }
     }
@@ -115,7 +78,7 @@ pub(super) struct Upload {
 }
 
 struct Source {
-    body: PeerBody,
+    body: Incoming,
     /// The bytes read so far, for a retry; `None` if they are not buffered.
     kept: Option<Vec<u8>>,
     /// The current attempt. Readers of earlier attempts get an error.
@@ -137,7 +100,7 @@ pub(super) struct UploadReader {
 impl Upload {
     /// Wraps `body`, and also returns the payload for the first attempt.
     pub(super) fn new(
-        body: PeerBody,
+        body: Incoming,
         is_kept: bool,
         activity: Option<Arc<Activity>>,
     ) -> (Arc<Self>, Payload) {
@@ -221,7 +184,9 @@ impl UploadReader {
         if source.is_ended {
             return Poll::Ready(None);
         }
-        let polled = Pin::new(&mut source.body).poll_frame(cx);
+        let polled = Pin::new(&mut source.body)
+            .poll_frame(cx)
+            .map_err(Into::into);
         source.waiting = polled.is_pending().then(|| cx.waker().clone());
         match &polled {
             Poll::Ready(Some(Ok(frame))) => {

@@ -22,7 +22,7 @@ use tokio::io::copy_bidirectional;
 use tokio::time::{Instant, sleep};
 
 use super::attempts::{Attempts, Exchange, can_be_declined};
-use super::body::{BodyError, Payload, PeerBody, Polled, Upload};
+use super::body::{BodyError, Payload, Polled, Upload};
 use super::cookies::{GroupCookie, TargetCookie};
 use super::dial::Options;
 use super::frontend::{Forward, Frontend};
@@ -130,6 +130,10 @@ pub(super) struct Received {
 }
 
 /// Forwards a request to a target. Returns the request as the error if the action has no target for it.
+#[expect(
+    clippy::result_large_err,
+    reason = "the caller goes on with the request"
+)]
 pub(super) async fn forward(
     client: &Client,
     frontend: &Frontend,
@@ -155,7 +159,6 @@ pub(super) async fn forward(
         ..
     } = request;
     let activity = (head.version == Version::HTTP_2).then(|| Activity::of_stream(&client.activity));
-    let body = PeerBody::new(body, head.version);
     let (upgrade, how) = prepare(client, frontend, settings, &mut head, &body);
     let (upload, body) = (!body.is_end_stream())
         .then(|| Upload::new(body, can_be_declined(frontend, settings), activity.clone()))
@@ -219,7 +222,7 @@ fn relay(
     exchange: Exchange,
     timer: StreamTimer,
 ) -> Response<Reply> {
-    let version = std::mem::replace(response.version_mut(), Version::HTTP_11);
+    *response.version_mut() = Version::HTTP_11;
     match (response.status(), upgrade) {
         (StatusCode::SWITCHING_PROTOCOLS, Some(upgrade)) => switch(
             client,
@@ -230,7 +233,7 @@ fn relay(
         ),
         (StatusCode::SWITCHING_PROTOCOLS, None) => own(frontend, StatusCode::BAD_GATEWAY),
         _ => response.map(|body| Reply {
-            body: Payload::Streamed(PeerBody::new(body, version)),
+            body: Payload::Streamed(body),
             exchange: Some(exchange),
             timer,
             deadline: None,
@@ -245,7 +248,7 @@ fn prepare(
     frontend: &Frontend,
     settings: &Settings,
     head: &mut Parts,
-    body: &PeerBody,
+    body: &Incoming,
 ) -> (Option<OnUpgrade>, Options) {
     let upgrade = head
         .extensions

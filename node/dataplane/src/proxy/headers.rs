@@ -320,14 +320,14 @@ pub(super) fn location(
         expand(&redirect.protocol).to_lowercase(),
         if query.is_empty() { "" } else { "?" },
     );
-    format!(
+    let location = format!(
         "{protocol}://{}:{}{}{mark}{query}",
         expand(&redirect.host),
         expand(&redirect.port),
         expand(&redirect.path)
-    )
-    .parse()
-    .ok()
+    );
+    // A request's path and query can contain UTF-8, which `from_str` rejects.
+    HeaderValue::from_bytes(location.as_bytes()).ok()
 }
 
 #[cfg(test)]

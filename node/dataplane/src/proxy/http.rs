@@ -1,6 +1,5 @@
 //! A client's HTTP connection: its limits, the checks of each request, and the action of the rule that matches.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::Notify;
@@ -101,7 +100,7 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
         Box::pin(async move {
             let mut response = respond(&client, request).await;
             response.body_mut().request = Some(open);
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         })
     });
     // Avoid hyper-util's automatic detection, which makes every HTTP/1 connection as large as an HTTP/2 connection.

@@ -39,7 +39,6 @@ mod udp;
 mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
@@ -98,7 +97,7 @@ struct Shared {
     is_retired: AtomicBool,
 }
 
-type Candidacy = (Arc<AtomicBool>, AbortOnDropHandle<io::Result<Infallible>>);
+type Candidacy = (Arc<AtomicBool>, AbortOnDropHandle<io::Result<!>>);
 
 pub(crate) struct Proxy {
     shared: Arc<Shared>,

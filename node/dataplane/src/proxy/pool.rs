@@ -102,6 +102,7 @@ impl Sender {
     }
 
     /// Sends a request. If none of it was written, the error returns the request.
+    #[expect(clippy::result_large_err, reason = "the error type is hyper's")]
     pub(super) async fn send(
         &mut self,
         request: Request<Payload>,

@@ -1,6 +1,5 @@
 //! Prometheus metrics for each target group, and the access log.
 
-use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -47,9 +46,8 @@ pub(super) fn upkeep() {
 }
 
 pub(super) async fn serve_scrape(stream: TcpStream) {
-    let service = service_fn(|_| async {
-        Ok::<_, Infallible>(Response::new(Payload::fixed(RECORDER.1.render())))
-    });
+    let service =
+        service_fn(|_| async { Ok::<_, !>(Response::new(Payload::fixed(RECORDER.1.render()))) });
     let _ = timeout(
         SCRAPE_LIMIT,
         http1::Builder::new()

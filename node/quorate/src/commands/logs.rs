@@ -132,8 +132,9 @@ impl Prefix {
 
     /// Every line of the event, with control characters escaped.
     fn render(self, event: &admin::LogEvent) -> String {
-        let time = Some(event.timestamp)
-            .filter(|_| self.time)
+        let time = self
+            .time
+            .then_some(event.timestamp)
             .and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let parts = [
             time.map(|time| format!("{time:.3} ")),

@@ -86,7 +86,7 @@ fn known<C: DeserializeOwned>() -> &'static [&'static str] {
         name: FLAGS.to_owned(),
         dict: Dict::from([("no-such-setting".to_owned(), Value::from(0))]),
     });
-    match stranger.extract::<C>().map(|_| ()).unwrap_err().kind {
+    match &stranger.extract::<C>().map(|_| ()).unwrap_err().kind {
         Kind::UnknownField(_, known) => known,
         other => panic!("{other}"),
     }

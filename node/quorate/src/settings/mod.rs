@@ -165,7 +165,7 @@ pub(crate) fn load<C: DeserializeOwned>(
     for mut layer in layers {
         let about_log: Dict = LogSettings::KEYS
             .iter()
-            .filter_map(|key| layer.dict.remove_entry(*key))
+            .filter_map(|key| Some((key.to_string(), layer.dict.remove(key)?)))
             .collect();
         log = log.merge(Layer {
             name: layer.name.clone(),

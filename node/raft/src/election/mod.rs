@@ -101,7 +101,7 @@ async fn step_down(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
         // Claim a log that is at least as long as this leader's, so that the vote is granted.
         last_log_id: Some(LogId::new_term_index(term, u64::MAX)),
         // Overrides this node's own lease.
-        leadership_transfer: true,
+        leadership_transfer_from: Some(vote),
     });
     match answer.await {
         Err(error) => error.into_fatal().map_or(Ok(()), Err),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_bugs::{Bug, is_seeded};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{NO_CANDIDATE, Timing};
@@ -52,7 +52,7 @@ pub(super) struct Timer<R> {
     is_stepping_down: bool,
 }
 
-impl<R: Rng> Timer<R> {
+impl<R: RngExt> Timer<R> {
     pub(super) fn new(timing: Timing, rng: R, now: Instant) -> Self {
         let mut timer = Self {
             timing,
@@ -64,13 +64,15 @@ impl<R: Rng> Timer<R> {
             is_stepping_down: false,
         };
         timer.restart(now);
-        // A node that starts has no lease to wait for, and its pre-vote cannot disturb a leader.
-        timer.timeout = timer.timeout - timer.timing.lease() + timer.timing.heartbeat;
         timer
     }
 
     /// What to do now, and when to call this again.
     pub(super) fn step(&mut self, seen: Observation, now: Instant) -> (Option<Action>, Instant) {
+        // A node that starts without a leader has no lease to wait for, and its pre-vote cannot disturb a leader.
+        if self.vote.is_none() && !seen.vote.committed {
+            self.timeout = self.timeout - self.timing.lease() + self.timing.heartbeat;
+        }
         // Raft answers only once a new vote is on disk, so the time of that fsync is not part of the wait.
         if self
             .vote
@@ -216,6 +218,25 @@ mod tests {
         assert_eq!(waits.len(), 200);
         assert!((ms(600)..ms(650)).contains(&waits[0]), "{waits:?}");
         assert!((ms(1150)..=ms(1200)).contains(&waits[199]), "{waits:?}");
+    }
+
+    #[test]
+    fn a_node_that_starts_waits_for_the_lease_only_if_it_followed_a_leader() {
+        for (vote, range) in [
+            (Vote::new(3, 2), ms(100)..=ms(700)),
+            (Vote::new_committed(3, 2), ms(600)..=ms(1200)),
+        ] {
+            for seed in 0..100 {
+                let Driver { timer, now } = Driver::new(seed);
+                let timer = Timer::new(timer.timing, timer.rng, now);
+                let following = |_| Role::Follower { last_contact: None };
+                let wait = Driver { timer, now }.until(Action::Campaign, vote, following);
+                assert!(
+                    wait.is_some_and(|it| range.contains(&it)),
+                    "{vote}: {wait:?}"
+                );
+            }
+        }
     }
 
     #[test]

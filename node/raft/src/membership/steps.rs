@@ -104,7 +104,7 @@ impl Shared {
             cluster_id: self.address.cluster.clone(),
             leader: self.me.node,
             voters: membership.voter_ids().map(NodeId).collect(),
-            learners: membership.learner_ids().map(NodeId).collect(),
+            learners: membership.non_write_voter_ids().map(NodeId).collect(),
             reachable: reachable.map(NodeId).collect(),
             caught_up: caught_up.map(NodeId).collect(),
         }

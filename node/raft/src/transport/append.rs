@@ -11,7 +11,7 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryFutureExt};
 use openraft::alias::LogIdOf;
 use openraft::errors::Timeout;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use openraft::{OptionalSend, RPCTypes};
 use parking_lot::Mutex;
 use quorate_proto::peer::raft_client::RaftClient;
@@ -32,7 +32,7 @@ const WINDOW_BYTES: usize = 8 << 20;
 /// A follower that does not reply to an append within this time is treated as unreachable. The timeout allows for a slow disk.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Answer = Result<StreamAppendResult<Types>, RpcError>;
+type Answer = Result<AppendResult<Types>, RpcError>;
 
 /// The highest index that each follower has acknowledged in this leader's term. Clones share the table.
 #[derive(Clone, Default)]
@@ -49,30 +49,33 @@ impl Acknowledged {
     fn begin(&self, node: u64, term: u64) {
         let mut nodes = self.0.lock();
         let known = nodes.entry(node).or_default();
-        if known.term != term {
+        if known.term < term {
             *known = Reach { term, index: None };
         }
     }
 
-    /// Notes that `node` has everything up to `index`.
-    pub(super) fn note(&self, node: u64, index: Option<u64>) {
-        if let Some(known) = self.0.lock().get_mut(&node) {
+    /// Notes that `node` has everything up to `index`. A late reply to a request of an earlier term is ignored.
+    pub(super) fn note(&self, node: u64, term: u64, index: Option<u64>) {
+        if let Some(known) = self.0.lock().get_mut(&node)
+            && known.term == term
+        {
             known.index = known.index.max(index);
         }
     }
 
-    /// The highest index that `node` has acknowledged, if it is at least `index`.
-    fn beyond(&self, node: u64, index: u64) -> Option<u64> {
+    /// The highest index that `node` has acknowledged in `term`, if it is at least `index`.
+    fn beyond(&self, node: u64, term: u64, index: u64) -> Option<u64> {
         let nodes = self.0.lock();
-        nodes.get(&node)?.index.filter(|had| *had >= index)
+        let known = nodes.get(&node).filter(|known| known.term == term)?;
+        known.index.filter(|had| *had >= index)
     }
 }
 
-/// Opens a stream that sends `input` to `to`, and returns the responses in order. If `is_heartbeat` is set, Raft does not count
-/// the responses as replication progress.
+/// Opens a stream that sends `input` to `to`, and returns the responses in order. A stream of heartbeats has a `heartbeat_timeout`,
+/// because openraft sends no further heartbeat until the stream ends. Raft does not count its responses as replication progress.
 pub(super) fn pipeline<S>(
     mut client: RaftClient<Wire>,
-    is_heartbeat: bool,
+    heartbeat_timeout: Option<Duration>,
     from: u64,
     to: Address,
     acknowledged: Acknowledged,
@@ -89,7 +92,9 @@ where
             .map(Response::into_inner)
     };
     let session = Session {
-        is_heartbeat,
+        is_heartbeat: heartbeat_timeout.is_some(),
+        reply_timeout: heartbeat_timeout.unwrap_or(REPLY_TIMEOUT),
+        term: 0,
         from,
         to,
         acknowledged,
@@ -108,6 +113,9 @@ where
 
 struct Session<S> {
     is_heartbeat: bool,
+    reply_timeout: Duration,
+    /// The term of the requests.
+    term: u64,
     from: u64,
     to: Address,
     acknowledged: Acknowledged,
@@ -140,7 +148,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
                 }
             }
             let wants_more = self.parts.is_empty() && self.requests.is_some() && self.has_room();
-            let oldest = self.in_flight.front().map(|(_, sent)| *sent);
+            let due = self
+                .in_flight
+                .front()
+                .map(|(_, sent)| *sent + self.reply_timeout);
             tokio::select! {
                 biased;
                 reply = self.replies.next(), if self.is_initialized => {
@@ -150,12 +161,13 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
                 }
                 request = next_of(&mut self.input), if wants_more => match request {
                     Some(request) => {
-                        self.acknowledged.begin(self.to.node, request.vote.leader_id.term);
+                        self.term = request.vote.leader_id.term;
+                        self.acknowledged.begin(self.to.node, self.term);
                         self.parts = cut(&self.to, request);
                     }
                     None => self.input = None,
                 },
-                () = until_timeout(oldest), if oldest.is_some() => {
+                () = until(due), if due.is_some() => {
                     self.ended = true;
                     return Some(Err(self.timeout()));
                 }
@@ -198,17 +210,20 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
         match reply.result {
             Some(append_reply::Result::Matched(matched)) => {
                 let index = matched.log_id.map(|id| id.index);
-                self.acknowledged.note(self.to.node, index);
+                self.acknowledged.note(self.to.node, self.term, index);
                 Ok(Ok(matched.log_id.map(to_log_id)))
             }
             Some(append_reply::Result::Conflict(id)) => {
-                if let Some(had) = self.acknowledged.beyond(self.to.node, id.index) {
+                if let Some(had) = self.acknowledged.beyond(self.to.node, self.term, id.index) {
                     return Err(self.lost(had, id.index));
                 }
-                Ok(Err(StreamAppendError::Conflict(to_log_id(id))))
+                Ok(Err(AppendError::Conflict {
+                    log_id: to_log_id(id),
+                    hint: None,
+                }))
             }
             Some(append_reply::Result::HigherVote(vote)) => {
-                Ok(Err(StreamAppendError::HigherVote(to_vote(vote))))
+                Ok(Err(AppendError::HigherVote(to_vote(vote))))
             }
             None => Err(rpc_error(&Status::internal(
                 "the follower's response is empty",
@@ -236,7 +251,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
             action: RPCTypes::AppendEntries,
             id: self.from,
             target: self.to.node,
-            timeout: REPLY_TIMEOUT,
+            timeout: self.reply_timeout,
         })
     }
 }
@@ -248,9 +263,9 @@ async fn next_of<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item> {
     }
 }
 
-async fn until_timeout(oldest: Option<Instant>) {
-    match oldest {
-        Some(sent) => sleep_until(sent + REPLY_TIMEOUT).await,
+async fn until(due: Option<Instant>) {
+    match due {
+        Some(due) => sleep_until(due).await,
         None => std::future::pending().await,
     }
 }
@@ -341,15 +356,22 @@ mod tests {
     fn a_log_that_goes_back_within_a_term_is_noticed() {
         let acknowledged = Acknowledged::default();
         acknowledged.begin(2, 7);
-        assert_eq!(acknowledged.beyond(2, 0), None);
-        acknowledged.note(2, Some(10));
-        acknowledged.note(2, Some(9));
-        assert_eq!(acknowledged.beyond(2, 11), None, "it never had that");
-        assert_eq!(acknowledged.beyond(2, 10), Some(10));
-        assert_eq!(acknowledged.beyond(3, 1), None);
+        assert_eq!(acknowledged.beyond(2, 7, 0), None);
+        acknowledged.note(2, 7, Some(10));
+        acknowledged.note(2, 7, Some(9));
+        assert_eq!(acknowledged.beyond(2, 7, 11), None, "it never had that");
+        assert_eq!(acknowledged.beyond(2, 7, 10), Some(10));
+        assert_eq!(acknowledged.beyond(3, 7, 1), None);
         // In a later term the follower's log may be shorter, because uncommitted entries can be truncated.
         acknowledged.begin(2, 8);
-        assert_eq!(acknowledged.beyond(2, 10), None);
+        assert_eq!(acknowledged.beyond(2, 8, 10), None);
+        // A stream of the earlier term can still be open.
+        acknowledged.begin(2, 7);
+        acknowledged.note(2, 7, Some(12));
+        assert_eq!(acknowledged.beyond(2, 8, 10), None);
+        acknowledged.note(2, 8, Some(10));
+        assert_eq!(acknowledged.beyond(2, 7, 10), None);
+        assert_eq!(acknowledged.beyond(2, 8, 10), Some(10));
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! The follower's side of an append stream: entries, or a single heartbeat.
 
+use std::fmt::Display;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
-use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::Mutex;
 use quorate_proto::peer;
 use quorate_proto::peer::append_reply::Result as Replied;
@@ -21,7 +21,7 @@ use crate::convert::{decode_entry, from_log_id, from_vote, to_log_id};
 use crate::shared::Shared;
 use crate::types::Types;
 
-/// How long a heartbeat waits for Raft's own answer. Raft gives it at once unless an fsync is under way.
+/// How long a heartbeat waits for Raft's own answer. Raft gives it at once unless it waits for the disk.
 const HEARTBEAT_DISK_WAIT: Duration = Duration::from_millis(10);
 
 type Reply = Result<peer::AppendReply, Status>;
@@ -44,15 +44,15 @@ pub(super) fn replies(
 
 /// Answers a heartbeat without waiting for the disk, if possible.
 ///
-/// openraft answers only after the fsync of all earlier entries, so a slow disk would cost the leader its lease. The leader only
-/// needs to know that this node still follows it. The vote on disk proves that, because no later vote has been granted.
+/// openraft's answer waits behind a truncation or the installation of a snapshot, which would cost the leader its lease. The leader
+/// only needs to know that this node still follows it. The vote on disk proves that, because no later vote has been granted.
 ///
-/// A persistently slow disk does not get this shortcut, because a majority that cannot commit must not keep its leader.
+/// On a persistently slow disk, the answer waits for all earlier entries, because a majority that cannot commit must not keep its leader.
 async fn heartbeat(shared: &Shared, request: peer::AppendRequest) -> Reply {
     let request = take(request, shared).await?;
     let (vote, prev) = (request.vote, request.prev_log_id);
-    let mut answers = pin!(shared.raft.stream_append(stream::iter([request])));
-    let answer = match timeout(HEARTBEAT_DISK_WAIT, answers.next()).await {
+    let mut pending = pin!(shared.raft.append_entries(request));
+    let answer = match timeout(HEARTBEAT_DISK_WAIT, &mut pending).await {
         Ok(answer) => answer,
         Err(_) => {
             let is_following = shared.log.promised().vote == Some(from_vote(vote));
@@ -60,10 +60,13 @@ async fn heartbeat(shared: &Shared, request: peer::AppendRequest) -> Reply {
             if is_following && holds_prev && !shared.has_slow_disk() {
                 return Ok(reply_of(Ok(prev)));
             }
-            answers.next().await
+            pending.await
         }
     };
-    reply(answer.unwrap_or(Err(Fatal::Stopped)))
+    if shared.has_slow_disk() {
+        shared.log.flush_entries().await?;
+    }
+    reply(answer)
 }
 
 /// Passes appends to Raft until a request is invalid. That request's error is sent after the last reply.
@@ -138,20 +141,20 @@ fn append_of(
     })
 }
 
-fn reply_of(result: StreamAppendResult<Types>) -> peer::AppendReply {
+fn reply_of(result: AppendResult<Types>) -> peer::AppendReply {
     let result = match result {
         Ok(matched) => Replied::Matched(peer::Matched {
             log_id: matched.map(from_log_id),
         }),
-        Err(StreamAppendError::Conflict(id)) => Replied::Conflict(from_log_id(id)),
-        Err(StreamAppendError::HigherVote(vote)) => Replied::HigherVote(from_vote(vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Replied::Conflict(from_log_id(log_id)),
+        Err(AppendError::HigherVote(vote)) => Replied::HigherVote(from_vote(vote)),
     };
     peer::AppendReply {
         result: Some(result),
     }
 }
 
-fn reply(answer: Result<StreamAppendResult<Types>, Fatal<Types>>) -> Reply {
+fn reply(answer: Result<AppendResult<Types>, impl Display>) -> Reply {
     answer
         .map(reply_of)
         .map_err(|fatal| Status::unavailable(fatal.to_string()))

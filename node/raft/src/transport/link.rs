@@ -1,6 +1,5 @@
 //! Implements openraft's network traits. A link is the client for one peer and purpose. Links share the connections in [`Channels`].
 
-use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +9,8 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, alias};
 use quorate_proto::peer;
@@ -134,7 +133,7 @@ impl Link {
             pre_vote,
             cluster_id: self.to.cluster.clone(),
             target: self.to.node,
-            leader_transfer: rpc.leadership_transfer,
+            leader_transfer: rpc.leadership_transfer_from.is_some(),
         });
         request.set_timeout(option.hard_ttl());
         let reply = self
@@ -143,29 +142,13 @@ impl Link {
             .await
             .map_err(|status| rpc_error(&status))?
             .into_inner();
-        vote_response(reply, pre_vote)
+        let last = reply.last.map(to_log_id);
+        Ok(VoteResponse::new(
+            required(reply.vote)?,
+            last,
+            reply.granted,
+        ))
     }
-}
-
-/// A reply to a vote or pre-vote, for openraft.
-///
-/// openraft adopts a higher vote from a refused pre-vote without `committed`, and drops the round. With `committed` the same vote would be higher
-/// again in every round, so one member that refuses first would block all elections.
-fn vote_response(reply: peer::VoteReply, pre_vote: bool) -> Result<VoteResponse<Types>, RpcError> {
-    let mut vote = required(reply.vote)?;
-    vote.committed &= !pre_vote;
-    Ok(VoteResponse::new(
-        vote,
-        reply.last.map(to_log_id),
-        reply.granted,
-    ))
-}
-
-/// Whether the commit index of an append can be its leader's. A replication task that is suspended across a re-election of its node can combine
-/// the old vote with a commit of the new term, which the follower would apply to the old term's entries (openraft issue 2245).
-fn has_own_commit(request: &AppendEntriesRequest<Types>) -> bool {
-    let commit = request.leader_commit.map(from_log_id);
-    commit.is_none_or(|commit| commit.term <= request.vote.leader_id.term)
 }
 
 /// Extracts a response's mandatory vote field.
@@ -181,7 +164,7 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    ) -> Result<AppendResult<Types>, RpcError> {
         let one = stream::iter([rpc]);
         let mut answers = self.stream_append(one, option).await?;
         let mut last = Err(rpc_error(&Status::aborted(
@@ -190,21 +173,21 @@ impl RaftNetworkV2<Types> for Link {
         while let Some(answer) = answers.next().await {
             last = answer;
         }
-        last.map(AppendEntriesResponse::from)
+        last
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>, RpcError>>
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let input = input.take_while(|request| ready(has_own_commit(request)));
+        let is_heartbeat = self.channel_kind == ChannelKind::Urgent;
         let answers = append::pipeline(
             self.client(self.channel_kind),
-            self.channel_kind == ChannelKind::Urgent,
+            is_heartbeat.then(|| option.hard_ttl()),
             self.from,
             self.to.clone(),
             self.acknowledged.clone(),
@@ -252,7 +235,7 @@ impl RaftNetworkV2<Types> for Link {
                 let reply = reply.map_err(|status| rpc_error(&status))?;
                 let theirs = required(reply.vote)?;
                 if theirs == vote {
-                    self.acknowledged.note(self.to.node, last);
+                    self.acknowledged.note(self.to.node, vote.leader_id.term, last);
                 }
                 Ok(SnapshotResponse::new(theirs))
             }
@@ -296,39 +279,5 @@ impl RaftNetworkV2<Types> for Link {
         Some(Backoff::new(
             BACKOFF.into_iter().chain(std::iter::repeat(longest)),
         ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::LogId;
-
-    #[test]
-    fn a_refused_pre_vote_carries_no_committed_vote() {
-        let reply = peer::VoteReply {
-            vote: Some(from_vote(Vote::new_committed(7, 1))),
-            granted: false,
-            last: None,
-        };
-        let vote = |pre_vote| vote_response(reply, pre_vote).expect("it has a vote").vote;
-        assert_eq!(vote(true), Vote::new(7, 1));
-        assert_eq!(vote(false), Vote::new_committed(7, 1));
-    }
-
-    #[test]
-    fn an_append_with_a_commit_of_a_later_term_is_not_sent() {
-        let with_commit_of = |term: Option<u64>| {
-            has_own_commit(&AppendEntriesRequest {
-                vote: Vote::new_committed(5, 1),
-                prev_log_id: None,
-                entries: Vec::new(),
-                leader_commit: term.map(|term| LogId::new_term_index(term, 9)),
-            })
-        };
-        assert_eq!(
-            [None, Some(4), Some(5), Some(6)].map(with_commit_of),
-            [true, true, true, false]
-        );
     }
 }

@@ -71,19 +71,20 @@ impl RaftRpc for RaftService {
     ) -> Result<Response<peer::VoteReply>, Status> {
         let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
-        let rpc = VoteRequest {
-            vote: required(request.vote)?,
-            last_log_id: request.last.map(to_log_id),
-            leadership_transfer: request.leader_transfer,
-        };
         let raft = &self.shared.raft;
+        let mut rpc = VoteRequest::new(required(request.vote)?, request.last.map(to_log_id));
+        if request.leader_transfer {
+            let own = raft.with_raft_state(|state| *state.vote_ref()).await;
+            let own = own.map_err(|fatal| Status::unavailable(fatal.to_string()))?;
+            rpc.leadership_transfer_from = transferring_leader(own, rpc.vote);
+        }
         let answer = if request.pre_vote {
             raft.pre_vote(rpc).await
         } else {
             raft.vote(rpc).await
         };
         let mut answer = answer.map_err(|error| Status::unavailable(error.to_string()))?;
-        // For callers of a release that lacks `link::vote_response`.
+        // In earlier releases, a committed vote in this reply makes the candidate abandon every round.
         answer.vote.committed &= !request.pre_vote;
         Ok(Response::new(peer::VoteReply {
             vote: Some(from_vote(answer.vote)),
@@ -131,12 +132,8 @@ impl RaftRpc for RaftService {
                 .await
                 .map_err(|error| Status::data_loss(error.to_string()));
             checked?;
-            // Install one snapshot at a time. After another snapshot's purge, openraft would start to apply entries that this snapshot replaces.
-            let _turn = shared.installing.lock().await;
             let installed = shared.raft.install_full_snapshot(vote, snapshot).await;
             drop(incoming);
-            // If the log already covers the snapshot, openraft acknowledges it before those entries are durable. So flush them first.
-            shared.log.flush().await?;
             installed.map_err(|fatal| Status::unavailable(fatal.to_string()))
         });
         let answer = installing
@@ -390,6 +387,14 @@ impl RaftRpc for RaftService {
 /// The upper limit on a forwarded proposal's timeout. Senders give up much sooner.
 const LONGEST_PROPOSAL: Duration = Duration::from_secs(120);
 
+/// The vote of the leader that started a leadership transfer, if this node follows that leader. Only then may the transfer end the lease.
+///
+/// The request has only a flag. The target of a transfer campaigns in the term after its leader's, and a term has at most one leader.
+fn transferring_leader(own: Vote, candidate: Vote) -> Option<Vote> {
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(candidate.leader_id.term);
+    (own.committed && is_next_term).then_some(own)
+}
+
 pub(super) fn required(vote: Option<peer::Vote>) -> Result<Vote, Status> {
     vote.map(to_vote)
         .ok_or_else(|| Status::invalid_argument("the vote is missing"))
@@ -405,4 +410,23 @@ fn membership_of(
 fn message_of(member: &Member) -> peer::Member {
     let (node, member) = member.as_raft();
     from_member(node, &member)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_ends_only_the_lease_of_the_leader_that_started_it() {
+        let candidate = Vote::new(8, 2);
+        let leader = Vote::new_committed(7, 1);
+        assert_eq!(transferring_leader(leader, candidate), Some(leader));
+        for other in [
+            Vote::new_committed(6, 1),
+            Vote::new_committed(8, 3),
+            Vote::new(7, 1),
+        ] {
+            assert_eq!(transferring_leader(other, candidate), None, "{other}");
+        }
+    }
 }

@@ -168,7 +168,6 @@ pub(super) fn busy(_: TryAcquireError) -> Exception {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use std::convert::Infallible;
 
     use futures::stream;
     use http_body_util::StreamBody;
@@ -189,7 +188,7 @@ mod tests {
             let buffer = Bytes::from(vec![b'x'; READ_INTO]);
             let piece = buffer.slice(..1);
             before = Some(buffer);
-            Ok::<_, Infallible>(Frame::data(piece))
+            Ok::<_, !>(Frame::data(piece))
         });
         let body = StreamBody::new(stream::iter(pieces));
         let deadline = Instant::now() + BODY_TIME;
@@ -201,7 +200,7 @@ mod tests {
     async fn a_late_body_is_its_senders_fault_unless_the_node_was_overloaded_meanwhile() {
         let bodies = Bodies::default();
         let never_arrives = async || {
-            let body = StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>());
+            let body = StreamBody::new(stream::pending::<Result<Frame<Bytes>, !>>());
             let read = bodies.read(body, Instant::now() + BODY_TIME).await;
             read.err().unwrap().kind()
         };

@@ -1,7 +1,6 @@
 //! Limits on the number, the speed and the lifetime of connections. The responder handles their requests.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
@@ -148,7 +147,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, slo
         async move {
             let mut response = response.await;
             response.body_mut().hold(busy);
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let builder = builder();

@@ -1,7 +1,6 @@
 //! The peer port: accepts connections with and without TLS, checks every RPC, and closes a connection whose caller has lost its rights.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
@@ -140,7 +139,7 @@ pub(crate) async fn serve_peers(
         async move {
             match permitted {
                 Ok(()) => routes.oneshot(request).await,
-                Err(status) => Ok::<_, Infallible>(status.into_http()),
+                Err(status) => Ok::<_, !>(status.into_http()),
             }
         }
     });
@@ -212,7 +211,7 @@ async fn accept(
     security: Arc<Security>,
     runtime: Handle,
     accepted: Accepted,
-) -> Infallible {
+) -> ! {
     let (mut handshakes, mut unproven) = (JoinSet::new(), VecDeque::<Arc<Connection>>::new());
     loop {
         while handshakes.try_join_next().is_some() {}

@@ -1,7 +1,7 @@
 //! The one place in this crate that draws entropy.
 
-use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::rngs::{StdRng, SysRng};
+use rand::{Rng as _, SeedableRng as _};
 
 /// Unpredictable bytes.
 pub fn bytes<const N: usize>() -> [u8; N] {
@@ -12,5 +12,5 @@ pub fn bytes<const N: usize>() -> [u8; N] {
 
 /// A cryptographic generator, seeded by the operating system.
 pub fn source() -> StdRng {
-    StdRng::from_os_rng()
+    StdRng::try_from_rng(&mut SysRng).expect("the kernel has random numbers")
 }

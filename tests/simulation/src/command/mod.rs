@@ -112,7 +112,6 @@ const EXIT_CHECK_FAILED: u8 = 1;
 const EXIT_ERROR: u8 = 2;
 
 /// Runs the command.
-#[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = if arguments.child {

@@ -2,7 +2,7 @@
 //! stop has a known cause.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::{Fault, FaultKind, Plan, Target};

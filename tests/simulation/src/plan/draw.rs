@@ -5,7 +5,7 @@
 
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Damage, Fault, FaultKind, OperatorAction, Plan, Target};
 use crate::workload::{Mix, ServiceMix};

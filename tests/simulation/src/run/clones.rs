@@ -6,13 +6,12 @@
 //! run. A machine that reboots without a leader runs exactly the service tasks that it ran before.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_core::state::StopCode;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
@@ -39,7 +38,7 @@ pub(super) async fn run(cluster: Cluster) {
     cluster.monitor().fail(failure);
 }
 
-async fn keep_checking(cluster: &Cluster) -> Result<Infallible, Failure> {
+async fn keep_checking(cluster: &Cluster) -> Result<!, Failure> {
     loop {
         sleep(CHECK_EVERY).await;
         check(cluster)?;

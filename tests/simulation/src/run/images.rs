@@ -17,7 +17,7 @@ use quorate_server::gateway::CallContext;
 use quorate_server::registry::{Body, Registry};
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use tokio::time::sleep;
 

@@ -8,7 +8,7 @@ use quorate_api::volumes::rows::Volume;
 use quorate_core::ids::ClusterName;
 use quorate_core::state::TaskStatus;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

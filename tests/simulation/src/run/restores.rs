@@ -16,7 +16,7 @@ use quorate_core::{Millis, State};
 use quorate_raft::{Backup, BootstrapOptions, force_new_cluster};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

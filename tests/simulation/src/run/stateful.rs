@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_resources::stateful::{LABEL, volume_name};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use quorate_core::ids::NodeId;
 use quorate_judge::history::{History, What};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

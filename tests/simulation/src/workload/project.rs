@@ -1,7 +1,7 @@
 //! The submissions of one project: a database on a sticky volume, a migration job, a web service that waits for that job, and an
 //! optional worker.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Generates random requests for clusters, task definitions, tasks and instances.
 
 use quorate_core::ids::ClusterName;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -1,6 +1,6 @@
 //! The workload parameters for services: how many services exist, how they are configured, and the frequency of each operation.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde::{Deserialize, Serialize};
 

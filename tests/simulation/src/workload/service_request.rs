@@ -2,7 +2,7 @@
 
 use quorate_core::ids::ClusterName;
 use quorate_core::placement::PROVIDER;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 

@@ -1,6 +1,5 @@
 //! A load balancer target that runs in the test process. It responds with its port, the request line and the request headers.
 
-use std::convert::Infallible;
 use std::fmt::Write as _;
 
 use http_body_util::combinators::UnsyncBoxBody;
@@ -44,7 +43,7 @@ pub(super) fn start(port: u16) {
 async fn answer(
     port: u16,
     mut request: Request<Incoming>,
-) -> Result<Response<UnsyncBoxBody<Bytes, hyper::Error>>, Infallible> {
+) -> Result<Response<UnsyncBoxBody<Bytes, hyper::Error>>, !> {
     let mut text = format!(
         "port {port} {:?} {} {}\n",
         request.version(),

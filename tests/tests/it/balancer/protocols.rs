@@ -130,6 +130,8 @@ async fn rules_choose_by_priority_and_actions_do_what_they_say() {
         .await;
     }
     assert!((9..=11).contains(&share("127.0.0.1/weighted")));
+    let redirected = curl("-i --request-target /old/café 127.0.0.1");
+    assert!(redirected.contains("/new/old/café\r\n"), "{redirected}");
     assert!(curl("--path-as-is 127.0.0.1/admin/%2e%2e/x").starts_with("400"));
     assert_eq!(
         curl("-X GET -H Transfer-Encoding:chunked -d query 127.0.0.1/echo"),

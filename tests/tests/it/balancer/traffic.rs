@@ -84,6 +84,6 @@ fn request(address: &str, connection: &mut Option<BufReader<TcpStream>>) -> io::
         .filter(|_| head.starts_with("http/1.1 200"));
     let mut body = vec![0; length.ok_or_else(|| io::Error::other(format!("{head:?}")))?];
     stream.read_exact(&mut body)?;
-    *connection = Some(stream).filter(|_| !head.contains("connection: close"));
+    *connection = (!head.contains("connection: close")).then_some(stream);
     Ok(String::from_utf8_lossy(&body).into_owned())
 }

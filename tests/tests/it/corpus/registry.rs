@@ -55,9 +55,8 @@ fn form(case: &Case) -> Option<String> {
     // A form has no types, so a value of another JSON type is valid text for a string, and may be valid for a blob.
     let is_text = case.what.contains("for a string") || case.what.contains("for a blob");
     let is_invalid = case.error == INVALID || !is_text;
-    Some(pairs.collect::<Option<Vec<_>>>()?.join("&")).filter(|_| {
-        is_invalid && !case.what.contains("for a list") && !case.what.contains("for a map")
-    })
+    (is_invalid && !case.what.contains("for a list") && !case.what.contains("for a map"))
+        .then_some(pairs.collect::<Option<Vec<_>>>()?.join("&"))
 }
 
 /// The inputs that `service` must refuse, each with its operation and a part of the expected response.

@@ -2,7 +2,6 @@
 //! faulty machine.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -71,7 +70,7 @@ impl Checks {
         })
     }
 
-    pub(crate) async fn run(&self, network: &TaskNetwork, docker: &Docker) -> Infallible {
+    pub(crate) async fn run(&self, network: &TaskNetwork, docker: &Docker) -> ! {
         let (mut rounds, mut probe_at) = (self.round.subscribe(), Instant::now() + PROBE_SOON);
         loop {
             tokio::select! {

@@ -2,7 +2,6 @@
 //! answers the pings even while its agent is down.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -44,7 +43,7 @@ impl Neighbours {
         silent.map(|(gateway, _)| gateway.to_bits()).collect()
     }
 
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         loop {
             tokio::time::sleep(PAUSE).await;
             let pinged: BTreeSet<Ipv4Addr> = self.0.lock().keys().copied().collect();

@@ -6,7 +6,8 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
+use bytes::BytesMut;
+use futures::{Stream, StreamExt as _, stream};
 use quorate_proto::monitoring::TerminalSize;
 use quorate_proto::monitoring::session_frame::Body;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -144,15 +145,13 @@ impl DockerAccess {
             .stderr(true)
             .timestamps(true)
             .since(since_s.try_into().unwrap_or(0));
-        let pieces = self
-            .0
-            .logs(runtime_id, Some(options.build()))
-            .filter_map(async |output| match output {
-                Ok(output) => Some(Ok(piece(output))),
-                // The container is gone, or its log driver cannot be read.
-                Err(error) if is_status(&error, 404) || is_status(&error, 501) => None,
-                Err(error) => Some(Err(text(&error))),
-            });
+        let outputs = self.0.logs(runtime_id, Some(options.build()));
+        let pieces = whole_lines(outputs).filter_map(async |output| match output {
+            Ok(output) => Some(Ok(piece(output))),
+            // The container is gone, or its log driver cannot be read.
+            Err(error) if is_status(&error, 404) || is_status(&error, 501) => None,
+            Err(error) => Some(Err(text(&error))),
+        });
         Box::pin(pieces)
     }
 
@@ -254,7 +253,7 @@ impl DockerAccess {
             .await
             .map_err(failed)?
             .id;
-        // With `tty: false`, the engine frames even a terminal's output. The client library would buffer unframed output until a newline.
+        // With `tty: false`, the engine frames even a terminal's output.
         let started = self
             .0
             .start_exec(
@@ -373,6 +372,41 @@ async fn timeout_none<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
     timeout(STATS_WAIT, work).await.ok().flatten()
 }
 
+/// Cuts a terminal's log at its line ends, so that each piece begins with its time. The engine does not frame such a log, and the
+/// client library returns whatever one read got. Framed output passes unchanged.
+fn whole_lines<E>(
+    outputs: impl Stream<Item = Result<LogOutput, E>>,
+) -> impl Stream<Item = Result<LogOutput, E>> {
+    let mut rest = BytesMut::new();
+    let line = |bytes: BytesMut| {
+        Ok(LogOutput::Console {
+            message: bytes.freeze(),
+        })
+    };
+    let with_end = outputs.map(Some).chain(stream::iter([None]));
+    with_end.flat_map(move |output| {
+        let mut ready = Vec::new();
+        match output {
+            Some(Ok(LogOutput::Console { message })) => {
+                for part in message.split_inclusive(|byte| *byte == b'\n') {
+                    rest.extend_from_slice(part);
+                    if part.ends_with(b"\n") {
+                        ready.push(line(rest.split()));
+                    }
+                }
+            }
+            Some(other) => {
+                // After an error, the next request reads the unfinished line again.
+                rest.clear();
+                ready.push(other);
+            }
+            None if rest.is_empty() => {}
+            None => ready.push(line(rest.split())),
+        }
+        stream::iter(ready)
+    })
+}
+
 /// Splits off the time that the engine puts before each piece.
 fn piece(output: LogOutput) -> Piece {
     let (is_stderr, bytes) = (
@@ -391,5 +425,33 @@ fn piece(output: LogOutput) -> Piece {
         time_ns,
         is_stderr,
         text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_terminals_lines_keep_their_times_wherever_a_read_ends() {
+        let log =
+            b"1970-01-01T00:00:01Z one\r\n1970-01-01T00:00:02Z two\r\n1970-01-01T00:00:03Z $ ";
+        for size in 1..=log.len() {
+            let reads = log.chunks(size).map(Bytes::from_static);
+            let outputs = reads.map(|message| Ok::<_, ()>(LogOutput::Console { message }));
+            let pieces = whole_lines(stream::iter(outputs)).map(|it| piece(it.unwrap()));
+            let found: Vec<_> = pieces
+                .map(|it| (it.time_ns / 1_000_000_000, it.text))
+                .collect()
+                .await;
+            let expected = [(1, "one\r\n"), (2, "two\r\n"), (3, "$ ")];
+            assert_eq!(
+                found,
+                expected.map(|(at, text)| (at, text.into())),
+                "{size}"
+            );
+        }
     }
 }

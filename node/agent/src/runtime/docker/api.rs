@@ -17,26 +17,25 @@ pub(super) use bollard::models::{
 };
 pub(super) use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder,
-    KillContainerOptionsBuilder, ListContainersOptions, ListContainersOptionsBuilder,
-    ListVolumesOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder,
-    RemoveImageOptions, RemoveVolumeOptions, StatsOptionsBuilder, StopContainerOptionsBuilder,
-    UploadToContainerOptionsBuilder,
+    ExportImageOptions, InspectImageOptions, KillContainerOptionsBuilder, ListContainersOptions,
+    ListContainersOptionsBuilder, ListVolumesOptionsBuilder, LogsOptionsBuilder,
+    RemoveContainerOptionsBuilder, RemoveImageOptions, RemoveVolumeOptions, StatsOptionsBuilder,
+    StopContainerOptionsBuilder, UploadToContainerOptionsBuilder,
 };
 pub(super) use bollard::{Docker as Engine, body_full, body_try_stream};
 
 use crate::runtime::{RuntimeError, with_causes};
 
-/// The client encodes credentials as standard base64. The engine reads base64url, and pulls anonymously if that fails.
-pub(super) fn with_url_safe_credentials(engine: Engine) -> Engine {
-    engine.with_request_modifier(|mut request| {
-        if let Some(value) = request.headers_mut().get_mut("x-registry-auth") {
-            let text = value.to_str().unwrap_or_default();
-            if let Ok(url_safe) = text.replace('+', "-").replace('/', "_").parse() {
-                *value = url_safe;
-            }
-        }
-        request
-    })
+/// The address of the engine: `configured`, else `DOCKER_HOST`, else the default socket. The client library's own default would
+/// follow the user's Docker context, which can name an engine on another machine.
+pub(super) fn host(configured: Option<&str>) -> String {
+    let mut named = configured
+        .map(str::to_owned)
+        .into_iter()
+        .chain(std::env::var("DOCKER_HOST").ok());
+    named
+        .find(|host| !host.is_empty())
+        .unwrap_or_else(|| "unix:///var/run/docker.sock".to_owned())
 }
 
 /// Wraps an engine error. `doing` is a verb phrase that follows "cannot", such as "list containers".
@@ -61,9 +60,9 @@ pub(super) fn is_status(error: &EngineError, status: u16) -> bool {
 }
 
 /// Treats 404 (already gone) and 409 (not running, or already being removed) as success.
-pub(super) fn absent_is_fine(result: Result<(), EngineError>) -> Result<(), EngineError> {
+pub(super) fn absent_is_fine<T>(result: Result<T, EngineError>) -> Result<(), EngineError> {
     match result {
         Err(error) if is_status(&error, 404) || is_status(&error, 409) => Ok(()),
-        other => other,
+        other => other.map(drop),
     }
 }

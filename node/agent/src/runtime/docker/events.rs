@@ -1,7 +1,6 @@
 //! Follows the engine's events, so that the agent learns of changes without listing its containers often.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ const EVENTS: [&str; 3] = ["die", "destroy", "health_status"];
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
 
 impl Docker {
-    pub(super) async fn watch_events(&self, wakeup: Arc<Notify>) -> Infallible {
+    pub(super) async fn watch_events(&self, wakeup: Arc<Notify>) -> ! {
         loop {
             let filters = HashMap::from([
                 ("type", vec!["container"]),

@@ -67,9 +67,7 @@ impl Disk {
 impl Docker {
     /// Whether the engine's paths are this machine's.
     pub(crate) fn is_local(&self) -> bool {
-        let host = self.config.docker_host.clone();
-        let host = host.or_else(|| std::env::var("DOCKER_HOST").ok());
-        host.is_none_or(|host| host.is_empty() || host.starts_with("unix://"))
+        super::api::host(self.config.docker_host.as_deref()).starts_with("unix://")
     }
 
     /// The `task-open-files` limit, if this machine allows that many. With too high a limit, the engine would start no container.

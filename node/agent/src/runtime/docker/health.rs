@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::api::{ContainerState, ContainerSummary, HealthConfig, HealthStatusEnum};
+use super::api::{
+    ContainerState, ContainerSummary, HealthConfig, HealthStatusEnum, InspectImageOptions,
+};
 use crate::runtime::{Health, HealthCheck, HealthStatus};
 
 /// Docker's default number of retries.
@@ -70,7 +72,7 @@ impl super::Docker {
     pub(super) async fn require_health_check(&self, image: &str) -> Result<(), String> {
         let found = self
             .engine
-            .inspect_image(image)
+            .inspect_image(image, None::<InspectImageOptions>)
             .await
             .map_err(|error| super::api::text(&error))?;
         let test = found

@@ -1,7 +1,6 @@
 //! Removes unused images that this agent pulled, by age and under disk pressure. Images that were already there are never removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use tracing::{info, warn};
 
 use super::{Docker, labels};
 
-use super::api::{ListContainersOptionsBuilder, failed, is_status};
+use super::api::{InspectImageOptions, ListContainersOptionsBuilder, failed, is_status};
 use crate::clock;
 use crate::config::PullBehavior;
 use crate::runtime::{Key, RuntimeError};
@@ -158,7 +157,7 @@ fn is_due(unused_ms: i64, age: Duration, is_disk_full: bool) -> bool {
 }
 
 impl Docker {
-    pub(super) async fn clean_images(&self) -> Infallible {
+    pub(super) async fn clean_images(&self) -> ! {
         loop {
             sleep(
                 self.config
@@ -208,14 +207,18 @@ impl Docker {
             // A tag that has moved names another image now.
             if self
                 .engine
-                .inspect_image(reference)
+                .inspect_image(reference, None::<InspectImageOptions>)
                 .await
                 .is_ok_and(|found| found.id.as_deref() == Some(id))
             {
                 self.remove_image(reference).await?;
             }
         }
-        match self.engine.inspect_image(id).await {
+        match self
+            .engine
+            .inspect_image(id, None::<InspectImageOptions>)
+            .await
+        {
             // Keep an image that someone else has tagged.
             Ok(found)
                 if found

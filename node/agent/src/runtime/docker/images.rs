@@ -11,8 +11,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
 use super::api::{
-    CreateImageInfo, CreateImageOptionsBuilder, DockerCredentials, Engine, ImageInspect,
-    RemoveImageOptions, absent_is_fine, body_full, failed, is_status, text,
+    CreateImageInfo, CreateImageOptionsBuilder, DockerCredentials, Engine, ExportImageOptions,
+    ImageInspect, InspectImageOptions, RemoveImageOptions, absent_is_fine, body_full, failed,
+    is_status, text,
 };
 use super::image_store::ImageStore;
 use super::{Docker, auth, reference};
@@ -225,7 +226,11 @@ impl Docker {
                 "invalid reference format: {image:?}"
             )));
         }
-        match self.engine.inspect_image(image).await {
+        match self
+            .engine
+            .inspect_image(image, None::<InspectImageOptions>)
+            .await
+        {
             Ok(found) => Ok(Some(found)),
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(StartError::CannotPull(text(&error))),
@@ -325,7 +330,10 @@ impl Docker {
         let Some(found) = found else {
             return Ok(false);
         };
-        let mut pieces = Box::pin(self.engine.export_image(id(&found)));
+        let mut pieces = Box::pin(
+            self.engine
+                .export_image(id(&found), None::<ExportImageOptions>),
+        );
         while let Some(piece) = pieces.next().await {
             to.write_all(&piece.map_err(failed(DOING))?)
                 .map_err(|source| RuntimeError::System {

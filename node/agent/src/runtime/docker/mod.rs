@@ -38,7 +38,6 @@ mod volume_guard;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -124,12 +123,8 @@ pub(crate) struct Docker {
 impl Docker {
     /// Connects to `docker-host`, else to `DOCKER_HOST`, else to the default socket. Negotiates the API version.
     pub(crate) async fn connect(config: &Config) -> Result<Self, RuntimeError> {
-        let engine = match &config.docker_host {
-            Some(host) => Engine::connect_with_host(host),
-            None => Engine::connect_with_defaults(),
-        };
-        let engine =
-            api::with_url_safe_credentials(engine.map_err(failed("find the Docker engine"))?);
+        let engine = Engine::connect_with_host(&api::host(config.docker_host.as_deref()))
+            .map_err(failed("find the Docker engine"))?;
         let engine = timeout(ANSWER_WAIT, engine.negotiate_version())
             .await
             .map_err(|late| RuntimeError::Docker {
@@ -354,7 +349,7 @@ impl Runtime for Docker {
             StopSignal::Stop => match self.engine.inspect_container(runtime_id, None).await {
                 Ok(found) => stop_signal(found),
                 Err(error) => {
-                    return absent_is_fine(Err(error)).map_err(failed("inspect a container"));
+                    return absent_is_fine::<()>(Err(error)).map_err(failed("inspect a container"));
                 }
             },
         };
@@ -373,7 +368,7 @@ impl Runtime for Docker {
         absent_is_fine(removed).map_err(failed("remove a container"))
     }
 
-    async fn watch(&self, wakeup: Arc<Notify>) -> Infallible {
+    async fn watch(&self, wakeup: Arc<Notify>) -> ! {
         Box::pin(self.seed_pauser().resume_recorded()).await;
         tokio::select! {
             never = self.watch_events(wakeup) => never,

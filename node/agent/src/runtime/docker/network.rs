@@ -16,9 +16,9 @@ use tracing::warn;
 
 use super::api::{
     ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum,
-    CreateContainerOptionsBuilder, HostConfig, HostConfigLogConfig, PortBinding,
-    RemoveContainerOptionsBuilder, StopContainerOptionsBuilder, absent_is_fine, failed, is_status,
-    text,
+    CreateContainerOptionsBuilder, HostConfig, HostConfigLogConfig, InspectImageOptions,
+    PortBinding, RemoveContainerOptionsBuilder, StopContainerOptionsBuilder, absent_is_fine,
+    failed, is_status, text,
 };
 use super::create::{extra_hosts, name_servers, non_blank, non_empty, sysctls};
 use super::{Docker, STARTS_AT_ONCE, labels, pause};
@@ -74,7 +74,10 @@ impl Docker {
 
     /// Imports the pause image if it is missing. The caller must hold the `networks` permit.
     pub(super) async fn provide_pause_image(&self) -> Result<(), RuntimeError> {
-        let image = self.engine.inspect_image(pause::IMAGE).await;
+        let image = self
+            .engine
+            .inspect_image(pause::IMAGE, None::<InspectImageOptions>)
+            .await;
         if image.is_err_and(|error| is_status(&error, 404)) {
             self.import(pause::IMAGE, &pause::changes(), pause::tar())
                 .await?;
@@ -200,9 +203,11 @@ fn body(
         NetworkMode::Bridge | NetworkMode::Host | NetworkMode::None => ("none", &[][..]),
     };
     let is_awsvpc = matches!(spec.network, NetworkMode::Awsvpc(_));
-    let mut network = Some(spec.task.shared_network.clone())
-        .filter(|_| is_awsvpc || shares_none)
-        .unwrap_or_default();
+    let mut network = if is_awsvpc || shares_none {
+        spec.task.shared_network.clone()
+    } else {
+        Default::default()
+    };
     let mut labels = labels::of_network(&spec.tag);
     if let Some(address) = spec.task.address {
         labels.insert(labels::ADDRESS.to_owned(), address.to_string());

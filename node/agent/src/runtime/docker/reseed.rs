@@ -256,6 +256,7 @@ impl Docker {
         self.engine
             .start_container(id, None)
             .await
+            .map(drop)
             .map_err(engine_failed)
     }
 }

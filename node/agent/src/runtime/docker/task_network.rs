@@ -1,7 +1,6 @@
 //! Connects an `awsvpc` task's holder (its pause container) to the task network. A label stores the address, so a restarted agent
 //! can reconnect it.
 
-use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -81,9 +80,9 @@ impl Docker {
     }
 
     /// Runs the task network, and restores the links that were deleted while their tasks run.
-    pub(super) async fn maintain_network(&self) -> Infallible {
+    pub(super) async fn maintain_network(&self) -> ! {
         let Some(network) = &self.task_network else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         let mut detached = network.detached();
         let reattach = async {

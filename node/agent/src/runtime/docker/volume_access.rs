@@ -80,12 +80,7 @@ fn local(volume: EngineVolume) -> io::Result<LocalCopy> {
 impl VolumeAccess {
     /// Connects to the engine at `host`, or to the default engine if `host` is empty.
     pub(crate) async fn connect(host: &str) -> io::Result<Self> {
-        let engine = if host.is_empty() {
-            Engine::connect_with_defaults()
-        } else {
-            Engine::connect_with_host(host)
-        };
-        engine
+        Engine::connect_with_host(&super::api::host(Some(host)))
             .map_err(failed)?
             .negotiate_version()
             .await

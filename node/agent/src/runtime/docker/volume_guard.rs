@@ -232,6 +232,7 @@ impl Docker {
                 .engine
                 .start_container(&name, None)
                 .await
+                .map(drop)
                 .map_err(failed(
                     "start the container that protects a volume from pruning",
                 )),

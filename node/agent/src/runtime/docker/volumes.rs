@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 
 use super::api::{
-    ListVolumesOptionsBuilder, Mount, MountType, MountVolumeOptions,
+    InspectImageOptions, ListVolumesOptionsBuilder, Mount, MountType, MountVolumeOptions,
     MountVolumeOptionsDriverConfig, RemoveVolumeOptions, VolumeCreateRequest, failed, is_status,
     text,
 };
@@ -61,7 +61,7 @@ impl Docker {
         }
         let image = self
             .engine
-            .inspect_image(&spec.image)
+            .inspect_image(&spec.image, None::<InspectImageOptions>)
             .await
             .map_err(|error| text(&error))?;
         let mounted = spec

@@ -2,7 +2,6 @@
 //! the agent is down, as they do with Docker.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::io;
 use std::process::Stdio;
 use std::time::Duration;
@@ -54,9 +53,9 @@ pub(super) async fn run_health_checks(
     files: &Files,
     group: &Group,
     running: &Cell<Option<Pid>>,
-) -> Infallible {
+) -> ! {
     let Some(check) = &spec.health_check else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     let began = Instant::now();
     let mut streak = Streak::default();

@@ -17,7 +17,6 @@ mod record;
 mod shim;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -287,7 +286,7 @@ impl Runtime for Process {
         vec![LOOPBACK]
     }
 
-    async fn watch(&self, wakeup: Arc<Notify>) -> Infallible {
+    async fn watch(&self, wakeup: Arc<Notify>) -> ! {
         let places = [record::EXITS, record::HEALTH].map(|place| self.home.join(place));
         let changed = || {
             places.each_ref().map(|place| {

@@ -7,7 +7,6 @@
 //! - `command HOME ID CGROUP...` is the agent's child, and executes the command of an exec session.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
@@ -196,7 +195,7 @@ async fn guard(
     mut child: Child,
     mut signals: Signals,
     group: &Group,
-    checking: impl Future<Output = Infallible>,
+    checking: impl Future<Output = !>,
     checked: &Cell<Option<Pid>>,
 ) -> io::Result<ExitStatus> {
     let leader = pid(&child)?;

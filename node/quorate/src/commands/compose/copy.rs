@@ -140,7 +140,7 @@ fn pack(source: &str, name: &str) -> io::Result<File> {
     archive.sparse(false);
     let root = fs::canonicalize(source)?;
     for found in walkdir::WalkDir::new(&root).min_depth((name == ".").into()) {
-        let path = found?.into_path();
+        let (_, path) = quorate_compose::walked(found)?;
         let below = path.strip_prefix(&root).map_err(io::Error::other)?;
         archive.append_path_with_name(
             &path,

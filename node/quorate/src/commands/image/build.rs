@@ -87,7 +87,7 @@ fn tag(build: &Build) -> Option<String> {
             .into_iter();
         while let Some(found) = entries.next() {
             // Unreadable files are skipped, because Docker fails on them only if the Dockerfile needs them.
-            let Ok((Ok(metadata), path)) = found.map(|it| (it.metadata(), it.into_path())) else {
+            let Ok((metadata, path)) = quorate_compose::walked(found) else {
                 continue;
             };
             let name = path.strip_prefix(&root).ok()?;

@@ -93,8 +93,7 @@ fn list(seed: &Seed) -> io::Result<Vec<Entry>> {
         .into_iter()
         .filter_entry(|it| !seed.mount_points.contains(&name(it.path())))
     {
-        let found = found?;
-        let metadata = found.metadata()?;
+        let (metadata, path) = quorate_compose::walked(found)?;
         size += metadata.len();
         if size > most || entries.len() == ENTRIES_MAX {
             return Err(io::Error::other(format!(
@@ -104,8 +103,8 @@ fn list(seed: &Seed) -> io::Result<Vec<Entry>> {
         }
         if metadata.is_dir() || metadata.is_file() || metadata.is_symlink() {
             entries.push(Entry {
-                name: name(found.path()),
-                path: found.into_path(),
+                name: name(&path),
+                path,
                 metadata,
             });
         }

@@ -192,7 +192,7 @@ mod tests {
         ] {
             let task = json!({"stopCode": "EssentialContainerExited", "containers": [{"name": "a", "exitCode": codes[0]}, {"name": "b", "exitCode": codes[1]}, {"name": "side", "exitCode": 9}]});
             assert_eq!(
-                exit_status(&example(task.clone()), &["a", "b"])
+                exit_status(&example(task), &["a", "b"])
                     .map_or_else(|failure| failure.code, |()| 0),
                 expected,
                 "{codes}"

@@ -164,11 +164,18 @@ impl LogStore {
         self.write(Op::Initialized).await
     }
 
-    /// Waits until every earlier change is durable.
+    /// Waits until every appended entry is durable.
     ///
     /// # Errors
     /// If the disk fails or the store has stopped.
-    pub(crate) async fn flush(&self) -> io::Result<()> {
+    pub(crate) async fn flush_entries(&self) -> io::Result<()> {
+        let is_durable = {
+            let view = self.shared.view.lock();
+            view.kept.max(view.purged) >= view.last()
+        };
+        if is_durable {
+            return Ok(());
+        }
         self.write(Op::Flush).await
     }
 
@@ -259,7 +266,7 @@ impl RaftLogReader<Types> for LogStore {
         self.entries(start, end, READ_BYTES).await
     }
 
-    /// Reads ahead by one bounded block, so that applying a long log needs little memory.
+    /// Reads ahead by one bounded block, so that offline recovery needs little memory for a long log.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

@@ -127,10 +127,7 @@ impl Session {
         }
     }
 
-    async fn serve(
-        &mut self,
-        inbound: &mut Streaming<FromAgent>,
-    ) -> Result<std::convert::Infallible, EndReason> {
+    async fn serve(&mut self, inbound: &mut Streaming<FromAgent>) -> Result<!, EndReason> {
         self.welcome().await?;
         if let Some(updates) = next_updates(&mut self.endpoints).await {
             self.send_updates(updates).await?;

@@ -87,7 +87,7 @@ pub(super) fn asset(asset: &Asset) -> Response {
 
 /// Redirects to `target`. A target outside the console is replaced by the console's start page.
 pub(super) fn redirect(target: &str) -> Response {
-    let location = HeaderValue::from_str(target)
+    let location = HeaderValue::from_bytes(target.as_bytes())
         .ok()
         .filter(|_| target.starts_with(ROOT));
     let mut response = empty(StatusCode::SEE_OTHER);

@@ -65,7 +65,7 @@ impl Request {
 impl StopCondition {
     /// The name of the condition's alarm.
     pub(super) fn alarm(&self) -> Option<&str> {
-        Some(self.value.split_once(":alarm:")?.1).filter(|_| self.source == "aws:cloudwatch:alarm")
+        (self.source == "aws:cloudwatch:alarm").then_some(self.value.split_once(":alarm:")?.1)
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue
         )
     });
     name_ok
-        .zip(HeaderValue::try_from(value).ok())
+        .zip(HeaderValue::from_bytes(value.as_bytes()).ok())
         .ok_or_else(|| {
             validation(format!(
                 "The header {name:?} cannot be set, or its value is invalid."
@@ -283,4 +283,16 @@ pub(super) fn list(
         connections: page.items,
         next_token: page.next_token,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_value_may_contain_utf8_but_no_line_break() {
+        let (_, value) = header("x-city", "Zürich").unwrap();
+        assert_eq!(value.as_bytes(), "Zürich".as_bytes());
+        assert!(header("x-city", "a\r\nb: c").is_err());
+    }
 }

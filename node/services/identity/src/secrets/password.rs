@@ -3,7 +3,7 @@
 use quorate_aws::exception::Exception;
 use quorate_services_base::context::Context;
 use quorate_services_base::entropy;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::distr::Alphanumeric;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 

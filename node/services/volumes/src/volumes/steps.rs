@@ -212,7 +212,7 @@ fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option
     let volume = |volume| wire_volume(state, keychain, job, volume, action);
     let is_live_backup =
         job.kind == JobKind::Backup && matches!(action, Action::Copy | Action::BackUp);
-    let policy = Some(&job.volumes.first()?.policy).filter(|_| is_live_backup);
+    let policy = is_live_backup.then_some(&job.volumes.first()?.policy);
     Some(VolumeStep {
         job: record.id().to_owned(),
         number: job.at as u32,

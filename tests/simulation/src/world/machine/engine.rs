@@ -1,7 +1,6 @@
 //! Implements the agent's `Runtime` trait on a simulated machine. Every operation takes time, and a start or stop that has begun
 //! completes even if the agent dies.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use quorate_agent::runtime::{
 };
 use quorate_proto::agent::{self as wire, VolumeCopy};
 use quorate_resources::copy_mark::CopyMark;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -330,7 +329,7 @@ impl Runtime for Engine {
         Ok(())
     }
 
-    async fn watch(&self, watcher: Arc<Notify>) -> Infallible {
+    async fn watch(&self, watcher: Arc<Notify>) -> ! {
         self.machine.inner.lock().watchers.push(watcher);
         std::future::pending().await
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_agent::runtime::{Exit, Health, HealthStatus, Key, ListedContainer, ListedState, Tag};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 
 use super::clocks::WallClock;

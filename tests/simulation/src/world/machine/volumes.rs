@@ -10,7 +10,7 @@ use quorate_agent::runtime::ListedState;
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{SavedVolume, VolumeStep, VolumeStepReport};
 use quorate_resources::copy_mark::CopyMark;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::Instant;
 
 use super::Machine;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response, response};
 use http_body_util::{BodyExt, Full, StreamBody};
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::{AbortHandle, JoinHandle};
 use tonic::Status;
 use tonic::body::Body;

@@ -12,7 +12,7 @@ use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::worker::{machine, snapshot_up_to};
 use super::{

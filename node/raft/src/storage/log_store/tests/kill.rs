@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::acknowledged::{Acknowledged, WorkerOutput};
 use super::worker::Subject;

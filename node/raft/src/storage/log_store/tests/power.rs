@@ -3,7 +3,7 @@
 //! appended and fsynced file is the control: if it loses anything, the test is wrong, not the engine.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::acknowledged::{Acknowledged, WorkerOutput};
 use super::rig::{self, Disk};

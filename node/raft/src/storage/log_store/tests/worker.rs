@@ -14,7 +14,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{RaftLogReader, RaftSnapshotBuilder, SnapshotMeta};
 use quorate_core::ids::NodeId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::acknowledged::Acknowledged;
 use super::crashing_files::CrashingFiles;
