@@ -400,7 +400,7 @@ fn parse_route(message: &RouteMessage) -> Option<Route> {
 }
 
 fn route_message(route: Route) -> RouteMessageBuilder<Ipv4Addr> {
-    let message = RouteMessageBuilder::<Ipv4Addr>::new()
+    let message = RouteMessageBuilder::<Ipv4Addr>::new_static()
         .destination_prefix(route.destination.network(), route.destination.prefix_len())
         .protocol(PROTOCOL);
     match (route.link, route.via) {
