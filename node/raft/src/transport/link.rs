@@ -15,7 +15,8 @@ use openraft::raft::{
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, alias};
 use quorate_proto::peer;
 use quorate_proto::peer::raft_client::RaftClient;
-use tonic::{Request, Status};
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
 
 use super::append::{self, Acknowledged};
 use super::channel::{ChannelKind, Channels, Wire};
@@ -136,12 +137,8 @@ impl Link {
             leader_transfer: rpc.leadership_transfer_from.is_some(),
         });
         request.set_timeout(option.hard_ttl());
-        let reply = self
-            .client(ChannelKind::Urgent)
-            .vote(request)
-            .await
-            .map_err(|status| rpc_error(&status))?
-            .into_inner();
+        let mut client = self.client(ChannelKind::Urgent);
+        let reply = before_deadline(&option, client.vote(request)).await?;
         let last = reply.last.map(to_log_id);
         Ok(VoteResponse::new(
             required(reply.vote)?,
@@ -149,6 +146,19 @@ impl Link {
             reply.granted,
         ))
     }
+}
+
+/// Ends a call at openraft's deadline. A request's own timeout does not run while it waits for a connection, so calls to a silent
+/// peer would queue up.
+async fn before_deadline<T>(
+    option: &RPCOption,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, RpcError> {
+    timeout(option.hard_ttl(), call)
+        .await
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded("the peer did not answer in time")))
+        .map(Response::into_inner)
+        .map_err(|status| rpc_error(&status))
 }
 
 /// Extracts a response's mandatory vote field.
@@ -255,12 +265,8 @@ impl RaftNetworkV2<Types> for Link {
             target: self.to.node,
         });
         request.set_timeout(option.hard_ttl());
-        let reply = self
-            .client(ChannelKind::Urgent)
-            .transfer_leader(request)
-            .await
-            .map_err(|status| rpc_error(&status))?
-            .into_inner();
+        let mut client = self.client(ChannelKind::Urgent);
+        let reply = before_deadline(&option, client.transfer_leader(request)).await?;
         Ok(match (reply.accepted, reply.vote) {
             (true, _) => Ok(()),
             (false, Some(vote)) => Err(TransferLeaderError::VoteChanged {
