@@ -25,10 +25,11 @@ SCALARS = {"blob": b"\x00\xff", "boolean": True, "integer": 7, "long": 2**40, "d
 
 
 def sample(shape, above=(), label=""):
-    """A value with every member. Strings hold their member's name, so that a swap is noticed."""
+    """A value with every member, or with the first member of a union. Strings hold their member's name, so that a swap is noticed."""
     if shape.type_name == "structure":
         inside = (*above, shape.name)
-        return {name: sample(one, inside, name) for name, one in shape.members.items() if shape.name not in above}
+        members = list(shape.members.items())[: 1 if shape.is_tagged_union else None]
+        return {name: sample(one, inside, name) for name, one in members if shape.name not in above}
     if shape.type_name == "list":
         return [sample(shape.member, above, f"{label}{place}") for place in range(2)]
     if shape.type_name == "map":

@@ -93,13 +93,10 @@ pub fn next_binary() -> PathBuf {
 pub fn built(variable: &str, name: &str) -> PathBuf {
     let beside = || {
         let own = std::env::current_exe().expect("a test knows its own file");
-        // Tests lie in deps/, binaries beside that folder; a benchmark is itself a binary.
-        let profile = own
-            .ancestors()
-            .skip(1)
-            .find(|folder| !folder.ends_with("deps"))
-            .expect("a build has a folder");
-        profile.join(name)
+        // A test is in PROFILE/build/PACKAGE/HASH/out. A benchmark is a binary, and so is in PROFILE itself.
+        let is_test = own.parent().is_some_and(|folder| folder.ends_with("out"));
+        let profile = own.ancestors().nth(if is_test { 5 } else { 1 });
+        profile.expect("a build has a folder").join(name)
     };
     let path = std::env::var_os(variable).map_or_else(beside, PathBuf::from);
     assert!(

@@ -13,7 +13,7 @@ use super::*;
 use crate::sigv4::keys::derive;
 
 /// The number of cases in the suite, so that a missing case is noticed.
-const CASES: usize = 40;
+const CASES: usize = 41;
 
 /// Where cargo keeps the sources of `aws-sigv4`.
 fn suite() -> PathBuf {
