@@ -138,10 +138,10 @@ fn put_query(query: &str, put: &mut impl FnMut(&[u8])) {
     }
 }
 
-/// Writes a header's value trimmed, with each run of spaces collapsed to one space.
+/// Writes a header's value trimmed, with each run of spaces and tabs collapsed to one space.
 fn put_trimmed(value: &[u8], put: &mut impl FnMut(&[u8])) {
     let words = value
-        .split(|byte| *byte == b' ')
+        .split(|byte| matches!(byte, b' ' | b'\t'))
         .filter(|word| !word.is_empty());
     for (index, word) in words.enumerate() {
         if index > 0 {
