@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, MembershipError, RaftError};
 use openraft::raft::Precondition;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use quorate_core::command::NodeChange;
@@ -20,7 +20,7 @@ use tonic::Code;
 use crate::entropy;
 use crate::node::Consensus;
 use crate::shared::Shared;
-use crate::types::{self, Membership, Types};
+use crate::types::{self, Membership, Payload, StoredMembership, Types};
 
 /// How often the leader compares the membership with the node records. The interval is short because operators wait for the change.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -116,12 +116,43 @@ impl Shared {
         seen: Option<types::LogId>,
         change: ChangeMembers<u64, types::Member>,
     ) -> Result<(), WriteError> {
-        let unmoved = Precondition::LastMembershipLogId {
-            last_membership_log_id: seen,
-        };
         // A node that no longer votes is no longer a member.
-        let changed = self.raft.change_membership_if(change, false, [unmoved]);
+        let changed = self
+            .raft
+            .change_membership_if(change, false, [is_latest(seen)]);
         changed.await.map(drop)
+    }
+
+    /// Changes the voters through a joint configuration, provided that `seen` is still the latest membership.
+    ///
+    /// openraft would add or remove a single voter in one step. That is safe only if every leader commits an entry of its own term
+    /// before it changes the voters, and the openraft of earlier releases does not enforce that.
+    async fn change_voters(
+        &self,
+        seen: &StoredMembership,
+        voters: BTreeSet<u64>,
+    ) -> Result<(), WriteError> {
+        let old = seen.membership();
+        let nodes = old.nodes().map(|(node, member)| (*node, member.clone()));
+        let sets = vec![old.voter_ids().collect(), voters.clone()];
+        let joint =
+            Membership::new(sets, nodes.collect::<BTreeMap<_, _>>()).map_err(|unknown| {
+                RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    MembershipError::from(unknown).into(),
+                ))
+            })?;
+        let appended =
+            self.raft
+                .append_membership(joint, Payload::Blank, [is_latest(*seen.log_id())]);
+        let joint_id = appended.await?.log_id;
+        self.change_membership(Some(joint_id), ChangeMembers::ReplaceAllVoters(voters))
+            .await
+    }
+}
+
+fn is_latest(seen: Option<types::LogId>) -> Precondition<Types> {
+    Precondition::LastMembershipLogId {
+        last_membership_log_id: seen,
     }
 }
 
@@ -198,7 +229,7 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
             shared.hand_over(None).await;
             Ok(())
         }
-        Step::Vote(voters) => change(ChangeMembers::ReplaceAllVoters(ids(voters))).await,
+        Step::Vote(voters) => shared.change_voters(&stored, ids(voters)).await,
         Step::Drop(nodes) => change(ChangeMembers::RemoveNodes(ids(nodes))).await,
         Step::Learn(node) => {
             let addresses = state.node(node).map(addresses_of).unwrap_or_default();
