@@ -128,8 +128,7 @@ struct Session<S> {
     replies: BoxStream<'static, Result<peer::AppendReply, Status>>,
     /// Size of each request without a reply, and when it was sent.
     in_flight: VecDeque<(usize, Instant)>,
-    /// Whether a request has been queued. The gRPC call starts only then. A node that is down rejects the call at once, and
-    /// openraft backs off only before yielding a request, so an earlier call would cause a busy loop.
+    /// Whether a request has been queued. The gRPC call starts only then, so that an idle stream does not call a node that is down.
     is_initialized: bool,
     ended: bool,
 }
