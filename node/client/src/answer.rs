@@ -20,14 +20,14 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// Whether the call failed without effect because the node has no leader. Another node may know the leader.
-    pub(crate) fn knows_no_leader(&self, is_read: bool) -> bool {
+    /// Whether the call failed without effect because the node has no leader or is shutting down. Another node may answer it.
+    pub(crate) fn suits_another_node(&self, is_read: bool) -> bool {
         let says = |words: &str| {
             let mut all = self.body.windows(words.len());
             all.any(|some| some == words.as_bytes())
         };
         self.status.is_server_error()
-            && says("There is no leader")
+            && (says("There is no leader") || says("This node is shutting down"))
             && (is_read || says("Nothing was changed"))
     }
 
@@ -98,6 +98,23 @@ mod tests {
             request_id: "r-1".to_owned(),
             index: None,
             body: Bytes::copy_from_slice(body.as_bytes()),
+        }
+    }
+
+    #[test]
+    fn only_a_call_without_effect_goes_to_another_node() {
+        let stopping = "This node is shutting down; try another node.";
+        let unknown = "This node is shutting down, and the outcome is unknown.";
+        for (status, body, is_read, expected) in [
+            (500, stopping, true, true),
+            (500, unknown, false, false),
+            (500, "There is no leader.", true, true),
+            (500, "There is no leader.", false, false),
+            (500, "Nothing was changed. There is no leader.", false, true),
+            (200, stopping, true, false),
+        ] {
+            let found = answer(status, body).suits_another_node(is_read);
+            assert_eq!(found, expected, "{status} {body} {is_read}");
         }
     }
 

@@ -319,14 +319,14 @@ impl Client {
         } = &*self.shared;
         let deadline = Instant::now() + limit;
         let first = preferred.load(Ordering::Relaxed);
-        let (mut last_cause, mut without_leader) = (None, None);
+        let (mut last_cause, mut first_refusal) = (None, None);
         for step in 0..endpoints.len() {
             let index = (first + step) % endpoints.len();
             let endpoint = &endpoints[index];
             match timeout_at(deadline, self.send(endpoint, message)).await {
-                // This node may be partitioned or lagging, so try the next endpoint.
-                Ok(Ok(answer)) if answer.knows_no_leader(message.is_read) => {
-                    without_leader.get_or_insert(answer);
+                // This node may be partitioned, lagging or removed, so try the next endpoint.
+                Ok(Ok(answer)) if answer.suits_another_node(message.is_read) => {
+                    first_refusal.get_or_insert(answer);
                 }
                 Ok(Ok(answer)) => {
                     if step > 0 {
@@ -351,14 +351,14 @@ impl Client {
                 }
                 Err(_elapsed) => {
                     self.leave(index);
-                    return without_leader.ok_or_else(|| ClientError::Timeout {
+                    return first_refusal.ok_or_else(|| ClientError::Timeout {
                         endpoint: endpoint.to_string(),
                         limit,
                     });
                 }
             }
         }
-        if let Some(answer) = without_leader {
+        if let Some(answer) = first_refusal {
             return Ok(answer);
         }
         let tried = endpoints
