@@ -274,6 +274,22 @@ impl TestCluster {
         .await
     }
 
+    /// Like [`Self::settled`], but first waits for the last entry that a new cluster writes by itself. That entry creates the
+    /// default resources, and can come after a client's first write.
+    ///
+    /// # Panics
+    /// If the wait times out.
+    pub async fn idle(&self, follower: &str) -> AppliedState {
+        let any = self.any();
+        eventually("the default resources exist", SERVING_LIMIT, || async {
+            let key = json!({"KeyId": "alias/aws/ssm"});
+            let key = any.client().call_service("kms", "DescribeKey", key).await;
+            key.ok()
+        })
+        .await;
+        self.settled(follower).await
+    }
+
     /// Returns a client that calls only these nodes.
     ///
     /// # Panics

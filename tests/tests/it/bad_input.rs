@@ -20,7 +20,7 @@ async fn every_bad_request_has_its_error_and_changes_nothing() {
     // Existence is checked against the replicated state, so these rejected requests may add log entries.
     unknown_things(&call);
     // The following requests are rejected before they reach the log.
-    let before = cluster.settled(&follower).await;
+    let before = cluster.idle(&follower).await;
     malformed_bodies(&call);
     bad_signatures(&call);
     bad_times(&call);

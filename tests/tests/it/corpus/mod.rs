@@ -69,7 +69,7 @@ async fn every_case_has_its_error_and_changes_nothing() {
     );
     cases.extend(bodies::cases(&operations));
     // The receiving node rejects violations of the model itself, so they add no log entry.
-    let before = cluster.settled(&follower).await;
+    let before = cluster.idle(&follower).await;
     let visible = world.visible().await;
     let mut broken = refused(&cluster, &follower, &cases);
     assert_eq!(

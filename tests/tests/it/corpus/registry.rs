@@ -130,9 +130,7 @@ fn refusals(service: Service) -> Vec<(String, String, String)> {
 #[tokio::test]
 async fn every_service_refuses_what_its_model_forbids() {
     let cluster = TestCluster::start(|options| (options.nodes, options.agents) = (1, 0)).await;
-    // The first write comes after the entries of the start.
-    cluster.any().register_sleeper("first").await;
-    let before = cluster.settled("n1").await;
+    let before = cluster.idle("n1").await;
     let others = || Service::all().filter(|service| *service != Service::Ecs);
     for service in others() {
         let refusals = refusals(service);
