@@ -323,12 +323,14 @@ impl Node {
         self.shared.cluster.get_or_init(|| cluster.clone());
         while !self.is_gone() {
             let incarnation = self.begin();
-            let end = match self.run_once(&incarnation, &cluster).await {
-                Some(end) => end,
-                None => {
-                    self.shared.now.lock().is_gone = true;
-                    return;
+            let Some(end) = self.run_once(&incarnation, &cluster).await else {
+                self.abandon();
+                if cluster.nodes().is_empty() {
+                    let node = self.shared.id;
+                    let what = format!("n{node} was the last node, and it refuses to run");
+                    cluster.monitor().fail(failure("nodes", &what));
                 }
+                return;
             };
             if end.loses_power {
                 self.shared.disk.lose_power();
