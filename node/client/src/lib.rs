@@ -31,6 +31,7 @@ pub use config::{ClientConfig, ConfigError, DEFAULT_TIMEOUT};
 pub use error::ClientError;
 pub use events::{EventQuery, Events, ToldEvent};
 pub use identity::Identity;
+pub use message::is_read_only;
 pub use pages::DESCRIBED_AT_ONCE;
 pub use profile::with_profile;
 pub use proxy::HttpProxy;

@@ -77,6 +77,28 @@ impl Target {
     }
 }
 
+/// Whether the operation with this name changes nothing. [`Client`](crate::Client) repeats such a call at another node if the
+/// connection breaks or the node is shutting down.
+#[must_use]
+pub fn is_read_only(operation: &str) -> bool {
+    const PREFIXES: [&str; 12] = [
+        "BatchCheck",
+        "BatchGet",
+        "Describe",
+        "Discover",
+        "Filter",
+        "Get",
+        "List",
+        "Plan",
+        "Read",
+        "Search",
+        "Simulate",
+        "Validate",
+    ];
+    PREFIXES.iter().any(|prefix| operation.starts_with(prefix))
+        || matches!(operation, "TestEventPattern" | "TestMetricFilter")
+}
+
 /// One call, ready to be signed for whichever endpoint takes it.
 pub(crate) struct Message {
     service: &'static str,
@@ -154,10 +176,7 @@ impl Message {
             target: Some(format!("{prefix}.{operation}")),
             body_sha256: sha256_hex(&body),
             body,
-            // In the ECS model, every operation with one of these prefixes is read-only.
-            is_read: ["List", "Describe", "Read"]
-                .iter()
-                .any(|verb| operation.starts_with(verb)),
+            is_read: is_read_only(operation),
         }
     }
 

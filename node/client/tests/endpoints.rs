@@ -102,10 +102,10 @@ async fn a_read_that_broke_off_is_asked_elsewhere() {
     let mut set = JoinSet::new();
     let broken = serve(&mut set, Behaviour::BreakOff).await;
     let alive = serve(&mut set, Behaviour::Answer(r#"{"clusterArns":[]}"#)).await;
-    let answer = client(&[&broken, &alive])
-        .call("ListClusters", json!({}))
-        .await;
-    assert_eq!(answer.unwrap(), json!({"clusterArns": []}));
+    for operation in ["ListClusters", "GetTaskProtection"] {
+        let answer = client(&[&broken, &alive]).call(operation, json!({})).await;
+        assert_eq!(answer.unwrap(), json!({"clusterArns": []}), "{operation}");
+    }
 }
 
 #[tokio::test]

@@ -1,12 +1,14 @@
 //! Kills the leader while clients start tasks. Every call must get a response, every acknowledged task must exist exactly once,
-//! and running tasks must keep running. Also tests that a leadership transfer fails no call.
+//! and running tasks must keep running. Also tests that a leadership transfer fails no call, and which calls the
+//! client repeats at another node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_client::client_token;
+use quorate_api::{Kind, Operation, Service};
+use quorate_client::{client_token, is_read_only};
 use quorate_tests::ecs::{CLUSTER, Ecs, strings};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::Operator;
@@ -274,4 +276,35 @@ async fn call_once_each(
         answered.fetch_add(2, Ordering::Relaxed);
     }
     longest
+}
+
+#[test]
+fn the_client_repeats_every_read_and_no_write() {
+    // Any node answers these operations, but they store data, issue credentials or authorize a stream.
+    let with_effects = [
+        "AssumeRole",
+        "AssumeRoleWithWebIdentity",
+        "CheckBackupDestination",
+        "CreateConsoleLink",
+        "DistributeKeyFile",
+        "ExecuteCommand",
+        "ExecuteCommandAsUser",
+        "ForwardPort",
+        "PutImage",
+        "PutLogEvents",
+        "PutMetricData",
+        "RefreshVolumeBackups",
+        "SaveBackup",
+        "SubmitAttachmentStateChanges",
+        "WatchEvents",
+    ];
+    let misclassified: Vec<String> = Service::all()
+        .flat_map(Service::operations)
+        .filter(|row| {
+            let is_read = row.kind() != Kind::Write && !with_effects.contains(&row.name);
+            is_read_only(row.name) != is_read
+        })
+        .map(Operation::action)
+        .collect();
+    assert_eq!(misclassified, Vec::<String>::new());
 }
