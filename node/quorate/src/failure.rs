@@ -127,6 +127,21 @@ impl From<ClientError> for Failure {
     }
 }
 
+/// What the user can do after a node failed a call. Returns `None` if the node's message already says what to do.
+fn advice_after_server_error(message: &str) -> Option<&'static str> {
+    if message.contains("quorate recover") {
+        None
+    } else if message.contains("This node is shutting down") {
+        Some(
+            "if the command had no effect, run it again. It goes to another node if QUORATE_ENDPOINTS names one",
+        )
+    } else {
+        Some(
+            "`quorate node ls` shows which nodes answer; more than half of the voters must. If they are permanently lost, the log of a running node has the command that recovers the cluster",
+        )
+    }
+}
+
 /// The exit code for a failed call, and what the user can do about it.
 fn classify(error: &ClientError) -> (Exit, Option<&'static str>) {
     match error {
@@ -160,14 +175,9 @@ fn classify(error: &ClientError) -> (Exit, Option<&'static str>) {
             {
                 (Exit::NotFound, None)
             }
-            // The node's message already says what to do.
-            "ServerException" if message.contains("quorate recover") => (Exit::Unreachable, None),
-            "ServerException" | "ServiceUnavailableException" => (
-                Exit::Unreachable,
-                Some(
-                    "`quorate node ls` shows which nodes answer; more than half of the voters must. If they are permanently lost, the log of a running node has the command that recovers the cluster",
-                ),
-            ),
+            "ServerException" | "ServiceUnavailableException" => {
+                (Exit::Unreachable, advice_after_server_error(message))
+            }
             _ => (Exit::Failed, None),
         },
         ClientError::Unreachable { source, .. }
