@@ -8,6 +8,7 @@ mod auth;
 mod cgroup_usage;
 mod create;
 mod events;
+mod exec_start;
 pub(super) mod fault_targets;
 mod faults;
 mod gpus;

@@ -12,6 +12,7 @@ use super::api::{
     CreateExecOptions, Engine, EngineError, EngineVolume, HealthStatusEnum,
     ListContainersOptionsBuilder, StartExecResults, VolumeCreateRequest, is_status, text,
 };
+use super::exec_start::StartingCommand;
 use super::labels;
 use super::marks::MarkFile;
 use super::sticky::{GENERATION_LABEL, NAME_LABEL, find_copy};
@@ -268,9 +269,10 @@ impl VolumeAccess {
             self.0.create_exec(id, options).await.map_err(failed)?.id,
             Vec::new(),
         );
-        if let StartExecResults::Attached { mut output, .. } =
-            self.0.start_exec(&exec, None).await.map_err(failed)?
-        {
+        let starting = StartingCommand::begin(id).await;
+        let started = self.0.start_exec(&exec, None).await.map_err(failed)?;
+        starting.finish(&self.0, &exec).await;
+        if let StartExecResults::Attached { mut output, .. } = started {
             while let Some(part) = output.try_next().await.map_err(failed)? {
                 printed.extend(part.into_bytes());
                 printed.drain(..printed.len().saturating_sub(OUTPUT_KEPT_BYTES));
