@@ -83,14 +83,14 @@ def state(of):
     return json.loads(sh(f"docker inspect {of}"))[0]["State"]
 
 
-def serve(script=IDLE, labels=None, names=(VOLUME,), starts=True, **more):
+def serve(script=IDLE, labels=None, names=(VOLUME,), starts=True, allows_exec=False, **more):
     """Starts a service with the volumes at /data, /data1 and so on."""
     docker = {"scope": "shared", "autoprovision": True, "labels": {"quorate.sticky": "true", **(labels or {})}}
     mounts = [{"sourceVolume": name, "containerPath": f"/data{place or ''}"} for place, name in enumerate(names)]
     main = {"name": "db", "image": "quorate-test/busybox", "memoryReservation": 32, "command": ["sh", "-c", script], "dockerLabels": {"test": NAME}}
     volumes = [{"name": name, "dockerVolumeConfiguration": docker} for name in names]
     ecs.register_task_definition(family="db", containerDefinitions=[{**main, "mountPoints": mounts, **more}], volumes=volumes)
-    ecs.create_service(serviceName="db", taskDefinition="db", desiredCount=1)
+    ecs.create_service(serviceName="db", taskDefinition="db", desiredCount=1, enableExecuteCommand=allows_exec)
     until(lambda: not starts or ecs.describe_services(services=["db"])["services"][0]["runningCount"])
 
 

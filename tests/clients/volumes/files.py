@@ -226,6 +226,25 @@ def image_volume():
         sh(f"docker rmi -f quorate-test/{NAME}")
 
 
+def commands_during_pauses():
+    # The small CPU limit makes each command slow to start, so that pauses often meet a start.
+    serve(allows_exec=True, healthCheck={"command": ["CMD", "true"], "interval": 5})
+    first = container()
+    sh(f"docker update --cpus 0.05 {first}")
+    until(lambda: state(first)["Health"]["Status"] == "healthy")
+    loop = "until [ -e stop ]; do timeout 60 quorate exec db -- echo ran </dev/null; done >commands 2>&1"
+    with subprocess.Popen(["bash", "-c", loop]):
+        try:
+            until(lambda: os.path.exists("commands") and "ran" in sh("cat commands").splitlines(), limit=60)
+            for _ in range(20):
+                backup = json.loads(sh(f"timeout 120 quorate volume backup {VOLUME} --output json"))
+                assert backup["pauseMs"] > 0
+        finally:
+            pathlib.Path("stop").touch()
+    assert sh("cat commands").splitlines().count("ran") >= 20
+    assert (container(), state(first)["Paused"]) == (first, False)
+
+
 def off_site_changes():
     def back_up(arguments, folder):
         inside(f"echo {time.time()} >/data/file")

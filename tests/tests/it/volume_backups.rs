@@ -20,6 +20,11 @@ async fn slow_failures_change_nothing_and_a_pause_ends_without_the_agent() {
 }
 
 #[tokio::test]
+async fn slow_commands_that_start_during_a_backup_do_not_prolong_the_pause() {
+    check("files.py", "commands_during_pauses").await;
+}
+
+#[tokio::test]
 async fn slow_backups_whose_blobs_are_lost_are_reported_and_new_ones_are_made() {
     check("files.py", "lost_blobs").await;
 }
