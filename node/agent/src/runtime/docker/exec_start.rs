@@ -15,13 +15,12 @@ use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
 
 use super::api::{ContainerInspectResponse, Engine};
+use super::health::interval_ns;
 use super::volume_access::VolumeAccess;
 use crate::clock;
 
 /// The time that a pause needs to take effect on a busy machine.
 const GAP_MS: i64 = 1000;
-/// Docker's default interval of health checks.
-const DEFAULT_INTERVAL_MS: i64 = 30_000;
 /// The longest wait for a gap, which a long check or the checks of several containers can hide. Intervals are whole seconds and
 /// begin again when a container resumes, so a whole number of seconds here could end the wait at the start of a check.
 const GAP_WAIT_MAX: Duration = Duration::from_millis(3500);
@@ -109,10 +108,7 @@ fn gap_end_ms(container: &ContainerInspectResponse) -> Option<i64> {
         return None;
     }
     let check = container.config.as_ref()?.healthcheck.as_ref()?;
-    let interval_ms = match check.interval {
-        None | Some(0) => DEFAULT_INTERVAL_MS,
-        Some(nanoseconds) => nanoseconds / 1_000_000,
-    };
+    let interval_ms = interval_ns(check) / 1_000_000;
     // The log of a restarted container still has the checks of its previous run.
     let ends = health.log.iter().flatten().map(|result| &result.end);
     let latest = ends
