@@ -3,6 +3,7 @@
 usage: files.py CHECK
 """
 
+import contextlib
 import json
 import os
 import pathlib
@@ -232,17 +233,54 @@ def commands_during_pauses():
     first = container()
     sh(f"docker update --cpus 0.05 {first}")
     until(lambda: state(first)["Health"]["Status"] == "healthy")
-    loop = "until [ -e stop ]; do timeout 60 quorate exec db -- echo ran </dev/null; done >commands 2>&1"
-    with subprocess.Popen(["bash", "-c", loop]):
+    loop = "until [ -e stop ]; do timeout 60 {} echo {} </dev/null; done >>commands 2>&1"
+    loops = f"{loop.format('quorate exec db --', 'quorate')} & {loop.format(f'docker exec {first}', 'docker')}; wait"
+    with subprocess.Popen(["bash", "-c", loops]):
         try:
-            until(lambda: os.path.exists("commands") and "ran" in sh("cat commands").splitlines(), limit=60)
+            until(lambda: os.path.exists("commands") and "quorate" in sh("cat commands").splitlines(), limit=60)
             for _ in range(20):
                 backup = json.loads(sh(f"timeout 120 quorate volume backup {VOLUME} --output json"))
                 assert backup["pauseMs"] > 0
         finally:
             pathlib.Path("stop").touch()
-    assert sh("cat commands").splitlines().count("ran") >= 20
+    lines = sh("cat commands").splitlines()
+    assert min(lines.count("quorate"), lines.count("docker")) >= 20, lines
     assert (container(), state(first)["Paused"]) == (first, False)
+
+
+def frozen_during_pauses():
+    @contextlib.contextmanager
+    def paused():
+        command = ["quorate", "volume-pause", "", "120", first]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+            assert process.stdout.readline() == "paused\n"
+            assert sh(f"timeout 20 docker inspect -f '{{{{.State.Paused}}}}' {first}") == "true"
+            before = written.stat().st_size
+            yield before
+        assert process.returncode == 0
+        assert not state(first)["Paused"]
+        until(lambda: written.stat().st_size > before, limit=20)
+
+    serve("trap 'exit 0' TERM; while :; do echo >>/data/file; usleep 100000; done")
+    first, written = sh(f"docker inspect -f '{{{{.Id}}}}' {container()}"), directory() / "file"
+    sh(f"docker update --cpus 0.05 {first}")
+    with subprocess.Popen(["bash", "-c", f"until [ -e stop ]; do timeout 60 docker exec {first} true; done </dev/null &>/dev/null"]):
+        try:
+            for _ in range(15):
+                with paused() as size:
+                    time.sleep(0.5)
+                    assert written.stat().st_size == size
+        finally:
+            pathlib.Path("stop").touch()
+
+    # A process that is killed while it has the cgroup thawed leaves this state.
+    with paused() as size:
+        groups = dict(line.split(":", 2)[1:] for line in sh(f"cat /proc/{state(first)['Pid']}/cgroup").splitlines())
+        if first in groups.get("freezer", ""):
+            sh(f"echo THAWED >/sys/fs/cgroup/freezer{groups['freezer']}/freezer.state")
+        else:
+            sh(f"echo 0 >/sys/fs/cgroup{groups['']}/cgroup.freeze")
+        until(lambda: written.stat().st_size > size, limit=20)
 
 
 def off_site_changes():

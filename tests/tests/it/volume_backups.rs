@@ -25,6 +25,11 @@ async fn slow_commands_that_start_during_a_backup_do_not_prolong_the_pause() {
 }
 
 #[tokio::test]
+async fn slow_paused_containers_write_nothing_and_resume_while_commands_start() {
+    check("files.py", "frozen_during_pauses").await;
+}
+
+#[tokio::test]
 async fn slow_backups_whose_blobs_are_lost_are_reported_and_new_ones_are_made() {
     check("files.py", "lost_blobs").await;
 }

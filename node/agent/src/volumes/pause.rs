@@ -81,7 +81,6 @@ impl Pauser {
     ) -> io::Result<Duration> {
         let _claim = Claim::take(ids)?;
         quorate_files::write_private(&self.record, ids.join(" ").as_bytes())?;
-        let exec_guards = Box::pin(self.docker.prepare_pause(ids)).await;
         let began = Instant::now();
         let mut child = Command::new("/proc/self/exe")
             .args([VOLUME_PAUSE, &self.docker_host, &limit_s.to_string()])
@@ -92,9 +91,7 @@ impl Pauser {
             .spawn()?;
         let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
         let paused = async {
-            let line = lines.next_line().await?;
-            drop(exec_guards);
-            match line.unwrap_or_default() {
+            match lines.next_line().await?.unwrap_or_default() {
                 line if line == PAUSED => work.await,
                 why => Err(io::Error::other(format!(
                     "the containers cannot be paused: {why}"

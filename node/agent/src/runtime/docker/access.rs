@@ -18,7 +18,6 @@ use super::api::{
     CreateExecOptions, Engine, LogOutput, LogsOptionsBuilder, ResizeExecOptions, StartExecOptions,
     StartExecResults, StatsOptionsBuilder, is_status, text,
 };
-use super::exec_start::{self, StartingCommand};
 use crate::clock;
 use crate::network::namespace;
 use crate::runtime::access::{Container, Counters, LogSource, Piece, Pieces};
@@ -31,6 +30,8 @@ const STATS_WAIT: Duration = Duration::from_secs(4);
 const KERNEL_FILE_BYTES: usize = 4096;
 /// The engine records a command's exit code shortly after its output ends.
 pub(super) const EXIT_POLL: Duration = Duration::from_millis(50);
+/// How long the engine may take to start a command whose client has already disconnected.
+const EXEC_START_WAIT: Duration = Duration::from_secs(60);
 /// As in ECS, commands run as root by default.
 const EXEC_USER: &str = "0";
 
@@ -252,7 +253,6 @@ impl DockerAccess {
             .await
             .map_err(failed)?
             .id;
-        let starting = StartingCommand::begin(runtime_id).await;
         // With `tty: false`, the engine frames even a terminal's output.
         let started = self
             .0
@@ -271,7 +271,6 @@ impl DockerAccess {
         if let Some(size) = terminal {
             resize(size).await;
         }
-        starting.finish(&self.0, &id).await;
         let run = async {
             while let Some(part) = output.next().await {
                 io.output
@@ -303,7 +302,7 @@ impl DockerAccess {
 
     /// Sends SIGHUP to a command that still runs. The engine has no call that ends a command.
     async fn hang_up(&self, runtime_id: &str, exec_id: &str) {
-        let Ok(pid) = exec_start::pid(&self.0, exec_id).await else {
+        let Ok(pid) = timeout(EXEC_START_WAIT, self.pid_of_command(exec_id)).await else {
             tracing::warn!(
                 container = runtime_id,
                 "cannot end the command of a session, because the engine has not reported its process id"
@@ -315,6 +314,19 @@ impl DockerAccess {
         {
             let _ =
                 kill_process_group(pid, Signal::HUP).or_else(|_| kill_process(pid, Signal::HUP));
+        }
+    }
+
+    /// Waits for the command's process id. Returns `None` if the command has ended or the engine does not answer.
+    /// The engine attaches before it starts a command, and may pass on output before it has recorded the id.
+    async fn pid_of_command(&self, exec_id: &str) -> Option<i64> {
+        loop {
+            let found = self.0.inspect_exec(exec_id).await.ok()?;
+            match (found.running, found.pid, found.exit_code) {
+                (Some(true), Some(pid @ 1..), _) => return Some(pid),
+                (Some(true), ..) | (.., None) => sleep(EXIT_POLL).await,
+                _ => return None,
+            }
         }
     }
 

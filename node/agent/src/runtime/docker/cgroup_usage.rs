@@ -1,5 +1,20 @@
 //! A container's CPU time and memory from its cgroup's files, which costs far less than the engine's statistics.
 
+/// The container's own cgroup, as a path below `/sys/fs/cgroup`. `cgroups` is the content of `/proc/PID/cgroup` for a process in
+/// the container. `controller` is empty for cgroup v2.
+pub(super) fn directory(cgroups: &str, id: &str, controller: &str) -> Option<String> {
+    let (_, path) = cgroups
+        .lines()
+        .filter_map(|line| line.split_once(':')?.1.split_once(':'))
+        .find(|(names, _)| names.split(',').any(|it| it == controller))?;
+    // The process may be in a group below the container's.
+    let (above, rest) = path.split_once(id)?;
+    Some(format!(
+        "{controller}{above}{id}{}",
+        rest.split('/').next()?
+    ))
+}
+
 /// Returns the CPU time in nanoseconds, and the memory in bytes without the reclaimable page cache. `cgroups` is the content of
 /// `/proc/PID/cgroup` for a process in the container. `read` reads a path below `/sys/fs/cgroup`.
 pub(super) fn of(
@@ -8,16 +23,7 @@ pub(super) fn of(
     read: impl Fn(&str) -> Option<String>,
 ) -> Option<(u64, u64)> {
     let number = |controller: &str, file: &str, key: &str| {
-        let (_, path) = cgroups
-            .lines()
-            .filter_map(|line| line.split_once(':')?.1.split_once(':'))
-            .find(|(names, _)| names.split(',').any(|it| it == controller))?;
-        // The process may be in a group below the container's.
-        let (above, rest) = path.split_once(id)?;
-        let text = read(&format!(
-            "{controller}{above}{id}{}/{file}",
-            rest.split('/').next()?
-        ))?;
+        let text = read(&format!("{}/{file}", directory(cgroups, id, controller)?))?;
         text.lines()
             .find_map(|line| line.strip_prefix(key)?.parse::<u64>().ok())
     };

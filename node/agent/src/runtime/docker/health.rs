@@ -58,18 +58,12 @@ pub(super) fn extended(
     }
 }
 
-/// The time from the end of one check to the start of the next, in nanoseconds. Docker's default is 30 seconds.
-pub(super) fn interval_ns(check: &HealthConfig) -> i64 {
-    let configured = check.interval.filter(|it| *it > 0);
-    configured.unwrap_or(30 * NANO_PER_S)
-}
-
-/// The time in which all retries of a check time out. Docker's default for the timeout is 30 seconds.
+/// The time in which all retries of a check time out. Docker's default for the interval and for the timeout is 30 seconds.
 pub(super) fn time_to_notice_hang(check: &HealthConfig) -> Duration {
     let or = |value: Option<i64>, default: i64| {
         value.filter(|it| *it > 0).unwrap_or(default).unsigned_abs()
     };
-    let attempt_ns = interval_ns(check).unsigned_abs() + or(check.timeout, 30 * NANO_PER_S);
+    let attempt_ns = or(check.interval, 30 * NANO_PER_S) + or(check.timeout, 30 * NANO_PER_S);
     Duration::from_nanos(attempt_ns.saturating_mul(or(check.retries, DEFAULT_RETRIES)))
 }
 

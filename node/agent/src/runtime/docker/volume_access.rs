@@ -12,18 +12,15 @@ use super::api::{
     CreateExecOptions, Engine, EngineError, EngineVolume, HealthStatusEnum,
     ListContainersOptionsBuilder, StartExecResults, VolumeCreateRequest, is_status, text,
 };
-use super::exec_start::StartingCommand;
-use super::labels;
 use super::marks::MarkFile;
 use super::sticky::{GENERATION_LABEL, NAME_LABEL, find_copy};
+use super::{freezer, labels};
 use crate::runtime::options::STICKY_LABEL;
 
 /// Names the job that created a copy. No other job writes into that copy.
 const JOB_LABEL: &str = "org.quorate.volume-job";
 /// How much of the end of a failed command's output is logged.
 const OUTPUT_KEPT_BYTES: usize = 500;
-/// With cgroup v1, runc sometimes gives up on freezing a container that forks on a busy machine.
-const PAUSE_ATTEMPTS: u32 = 5;
 
 #[derive(Clone)]
 pub(crate) struct VolumeAccess(pub(super) Engine);
@@ -215,27 +212,11 @@ impl VolumeAccess {
     }
 
     pub(crate) async fn pause(&self, id: &str) -> io::Result<()> {
-        for _ in 1..PAUSE_ATTEMPTS {
-            match self.0.pause_container(id).await {
-                Err(error) if text(&error).contains("unable to freeze") => {}
-                paused => return paused.map_err(failed),
-            }
-        }
-        self.0.pause_container(id).await.map_err(failed)
+        freezer::pause(&self.0, id).await
     }
 
-    /// Unpauses a container. Succeeds if the container is not paused or does not exist.
     pub(crate) async fn resume(&self, id: &str) -> io::Result<()> {
-        match self
-            .0
-            .inspect_container(id, None)
-            .await
-            .map(|found| found.state.and_then(|it| it.paused))
-        {
-            Ok(Some(true)) => self.0.unpause_container(id).await.map_err(failed),
-            Err(error) if !is_status(&error, 404) => Err(failed(error)),
-            _ => Ok(()),
-        }
+        freezer::resume(&self.0, id).await
     }
 
     /// Runs a shell command as the container's own user.
@@ -269,10 +250,9 @@ impl VolumeAccess {
             self.0.create_exec(id, options).await.map_err(failed)?.id,
             Vec::new(),
         );
-        let starting = StartingCommand::begin(id).await;
-        let started = self.0.start_exec(&exec, None).await.map_err(failed)?;
-        starting.finish(&self.0, &exec).await;
-        if let StartExecResults::Attached { mut output, .. } = started {
+        if let StartExecResults::Attached { mut output, .. } =
+            self.0.start_exec(&exec, None).await.map_err(failed)?
+        {
             while let Some(part) = output.try_next().await.map_err(failed)? {
                 printed.extend(part.into_bytes());
                 printed.drain(..printed.len().saturating_sub(OUTPUT_KEPT_BYTES));
