@@ -1,8 +1,8 @@
 //! Pauses and resumes a container, also while an exec is starting in it. An exec is a health check or a command of a user.
 //!
-//! A pause also freezes an exec that is just starting. Docker 20.10 then neither inspects nor resumes the container until the exec
-//! has started or timed out, and a command has no timeout. The agent therefore thaws the container's cgroup until the engine answers
-//! again. The engine still regards the container as paused during that time, so no other exec can start.
+//! A pause also freezes an exec that is just starting. Docker before 24 then neither inspects nor resumes the container until the
+//! exec has started or timed out, and a command has no timeout. The agent therefore thaws the container's cgroup until the engine
+//! answers again. The engine still regards the container as paused during that time, so no other exec can start.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const FREEZE_WAIT: Duration = Duration::from_secs(1);
 const FREEZE_POLL: Duration = Duration::from_millis(5);
 /// How long the engine may take to inspect a container that it has just paused. A needless thaw is harmless at that time.
 const PAUSE_ANSWER_WAIT: Duration = Duration::from_millis(300);
-/// The same before a resume. A frozen exec is left only if the process that paused the container was killed.
+/// How long the engine may take for each request of a resume.
 const RESUME_ANSWER_WAIT: Duration = Duration::from_secs(3);
 
 /// The directory of the cgroup in which the engine freezes a container.
@@ -98,7 +98,7 @@ impl Freezer {
 struct Inspected {
     is_paused: bool,
     pid: i64,
-    /// The container's cgroup, if it had to be thawed to get the answer.
+    /// The container's cgroup, if the answer was late and the cgroup was therefore thawed.
     thawed: Option<Freezer>,
 }
 
@@ -110,7 +110,7 @@ async fn inspect(engine: &Engine, id: &str, wait: Duration) -> io::Result<Inspec
         Ok(answer) => answer,
         Err(_) => {
             // If the agent cannot thaw the container, it can only wait for the engine.
-            thawed = Freezer::find(id).filter(|it| it.is_frozen() && it.set_frozen(false).is_ok());
+            thawed = Freezer::find(id).filter(|it| it.set_frozen(false).is_ok());
             // The answer to the first request could describe the time before the thaw.
             engine.inspect_container(id, None).await
         }
@@ -152,18 +152,28 @@ pub(super) async fn resume(engine: &Engine, id: &str) -> io::Result<()> {
     let freezer = Freezer::of_process(&Path::new("/proc").join(found.pid.to_string()), id);
     if !found.is_paused {
         // Another process may have resumed the container just before this one froze the cgroup.
-        return freezer
-            .filter(Freezer::is_frozen)
-            .map_or(Ok(()), |it| it.set_frozen(false));
+        let _ = freezer.map(|it| it.set_frozen(false));
+        return Ok(());
     }
-    match (engine.unpause_container(id).await, freezer) {
+    match (request_resume(engine, id).await, freezer) {
         // runc resumes only a cgroup that is frozen.
-        (Err(error), Some(freezer)) if text(&error).contains("container not paused") => {
+        (Err(error), Some(freezer)) if error.to_string().contains("container not paused") => {
             freezer.freeze().await?;
-            engine.unpause_container(id).await.map_err(failed)
+            request_resume(engine, id).await
         }
-        (resumed, _) => resumed.map_err(failed),
+        (resumed, _) => resumed,
     }
+}
+
+/// With containerd before 1.6.22 or 1.7.3, a frozen exec can block this request alone. The blocked request then blocks the
+/// inspection in the next call of [`resume`], which thaws the container.
+async fn request_resume(engine: &Engine, id: &str) -> io::Result<()> {
+    let answer = timeout(RESUME_ANSWER_WAIT, engine.unpause_container(id)).await;
+    answer
+        .map_err(|_| {
+            io::Error::other("Docker does not answer the request to resume the container")
+        })?
+        .map_err(failed)
 }
 
 #[cfg(test)]
