@@ -284,9 +284,10 @@ impl Reader {
         container["cpu"] = units(reservations.take("cpus"))?.into();
         let cpu = units(limits.take("cpus"))?.or(units(item.take("cpus"))?);
         if cpu.is_some_and(|units| units < TASK_CPU_MIN) {
-            self.project
-                .notes
-                .differs(item, "the CPU limit is raised to 0.125");
+            self.project.notes.differs(
+                item,
+                "the CPU limit is raised to 0.125, the smallest limit of a task",
+            );
         }
         [limits, reservations, resources]
             .into_iter()
