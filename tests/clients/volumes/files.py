@@ -283,6 +283,34 @@ def frozen_during_pauses():
         until(lambda: written.stat().st_size > size, limit=20)
 
 
+def resumed_by_hand():
+    def is_read_while_paused():
+        return state(first)["Paused"] and sh(f"ls -l /proc/{agent}/fd 2>&1 || true").count("/large")
+
+    serve("trap 'exit 0' TERM; truncate -s 128M /data/large; while :; do echo >>/data/large; usleep 10000; done", allows_exec=True)
+    first, agent = container(), int(harness("pid", holder()))
+    volume(f"configure {VOLUME} pause-limit=600")
+    # On a fast machine, the pause can end before it is seen.
+    for _ in range(10):
+        with subprocess.Popen(["quorate", "volume", "backup", VOLUME], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as backup:
+            until(lambda: backup.poll() is not None or is_read_while_paused(), pause=0.01)
+            os.kill(agent, signal.SIGSTOP)
+            is_interrupted = is_read_while_paused()
+            if is_interrupted:
+                sh(f"docker unpause {first}; docker pause {first}")
+            os.kill(agent, signal.SIGCONT)
+            said = backup.communicate()[1]
+        if is_interrupted:
+            break
+        inside("truncate -s $(($(stat -c %s /data/large) * 2)) /data/large")
+    assert backup.returncode and "ran while its volume was being read" in said, said
+    assert (container(), state(first)["Paused"]) == (first, False)
+
+    sh(f"docker pause {first}")
+    assert "try again in a moment" in sh("quorate exec db -- true", fails=True)
+    sh(f"docker unpause {first}")
+
+
 def off_site_changes():
     def back_up(arguments, folder):
         inside(f"echo {time.time()} >/data/file")

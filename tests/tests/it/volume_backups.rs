@@ -30,6 +30,11 @@ async fn slow_paused_containers_write_nothing_and_resume_while_commands_start() 
 }
 
 #[tokio::test]
+async fn slow_backups_fail_if_a_container_is_resumed_and_paused_again() {
+    check("files.py", "resumed_by_hand").await;
+}
+
+#[tokio::test]
 async fn slow_backups_whose_blobs_are_lost_are_reported_and_new_ones_are_made() {
     check("files.py", "lost_blobs").await;
 }

@@ -11,6 +11,7 @@ use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{RepositoryFile, SavedVolume, VolumeStep, VolumeStepReport};
 use quorate_volumes::{Lock, Pass, Progress, Repository, Storage as _};
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::storage::NodeStorage;
@@ -290,29 +291,31 @@ impl Work {
         let resting = before.iter().filter(|it| !it.is_active);
         pause::Claim::take(&Vec::from_iter(resting.map(|it| it.id.clone())))?;
         let ((reading, read), mut saving) = (oneshot::channel::<()>(), None);
+        // The state at the end does not show that a container was resumed and paused again.
+        // A task listens from now on, so that the subscription exists before the pause.
+        let ids = Vec::from_iter(before.iter().map(|it| it.id.clone()));
+        let mut resumed = JoinSet::new();
+        resumed.spawn(self.worker.docker.clone().next_resume(ids));
         let at_rest = async {
             saving = Some(self.save(passes, reading));
-            let _ = read.await;
-            let has_run = |now: &VolumeUser| {
-                now.is_active
-                    || !before
-                        .iter()
-                        .any(|it| (&it.id, &it.started_at) == (&now.id, &now.started_at))
+            let found_at_end = async {
+                let _ = read.await;
+                let users = self.worker.docker.users(copies).await?;
+                io::Result::Ok(
+                    users
+                        .into_iter()
+                        .find(|now| has_run(now, &before))
+                        .map(|it| it.id),
+                )
             };
-            match self
-                .worker
-                .docker
-                .users(copies)
-                .await?
-                .into_iter()
-                .find(has_run)
-            {
-                Some(user) => Err(io::Error::other(format!(
-                    "the container {:.12} ran with the volume while it was being read",
-                    user.id
-                ))),
-                None => Ok(()),
-            }
+            let ran = tokio::select! {
+                biased;
+                Some(Ok(Some(id))) = resumed.join_next() => Some(id),
+                found = found_at_end => found?,
+            };
+            ran.map_or(Ok(()), |id| Err(io::Error::other(format!(
+                "the container {id:.12} ran while its volume was being read, for example after `docker unpause`. Try again"
+            ))))
         };
         let result = match self.step.pause_limit_s.filter(|_| !running.is_empty()) {
             Some(limit_s) => pause::Pauser::of(&self.worker)
@@ -406,8 +409,15 @@ fn add(report: &mut VolumeStepReport, mut saved: Vec<SavedVolume>) {
     report.saved = saved;
 }
 
+fn has_run(now: &VolumeUser, before: &[VolumeUser]) -> bool {
+    now.is_active
+        || !before
+            .iter()
+            .any(|it| (&it.id, &it.started_at) == (&now.id, &now.started_at))
+}
+
 fn pause_too_long(limit_s: u64) -> String {
     format!(
-        "the remaining changes could not be read within the pause limit of {limit_s} s. Raise pause-limit, or choose another consistency"
+        "the remaining changes could not be copied within the pause limit of {limit_s} s. Check the machine's connection to the nodes. If it is good, raise pause-limit or choose another consistency"
     )
 }

@@ -237,7 +237,15 @@ impl DockerAccess {
         terminal: Option<TerminalSize>,
         io: SessionIo,
     ) -> Result<i32, String> {
-        let (failed, tty) = (|error| text(&error), terminal.is_some());
+        let tty = terminal.is_some();
+        // Docker's own message advises unpausing the container, which would fail a backup.
+        let failed = |error| match text(&error) {
+            said if said.contains("is paused") => {
+                "the container is paused, for example for a backup; try again in a moment"
+                    .to_owned()
+            }
+            said => said,
+        };
         let options = CreateExecOptions {
             cmd: Some(command),
             user: Some(user.unwrap_or(EXEC_USER).to_owned()),

@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use quorate_proto::agent::StepVolume;
 
 use super::api::{
-    CreateExecOptions, Engine, EngineError, EngineVolume, HealthStatusEnum,
+    CreateExecOptions, Engine, EngineError, EngineVolume, EventsOptionsBuilder, HealthStatusEnum,
     ListContainersOptionsBuilder, StartExecResults, VolumeCreateRequest, is_status, text,
 };
 use super::marks::MarkFile;
@@ -217,6 +217,20 @@ impl VolumeAccess {
 
     pub(crate) async fn resume(&self, id: &str) -> io::Result<()> {
         freezer::resume(&self.0, id).await
+    }
+
+    /// Waits until one of the containers is resumed, and returns its id. Returns `None` if the engine disconnects.
+    pub(crate) async fn next_resume(self, ids: Vec<String>) -> Option<String> {
+        let filters = HashMap::from([("type", vec!["container"]), ("event", vec!["unpause"])]);
+        let options = EventsOptionsBuilder::default().filters(&filters).build();
+        let mut events = Box::pin(self.0.events(Some(options)));
+        while let Ok(Some(event)) = events.try_next().await {
+            let id = event.actor.and_then(|it| it.id);
+            if id.as_ref().is_some_and(|id| ids.contains(id)) {
+                return id;
+            }
+        }
+        None
     }
 
     /// Runs a shell command as the container's own user.
