@@ -45,6 +45,28 @@ impl Ecs {
             .unwrap_or_else(|error| panic!("{operation}: {error:?}"))
     }
 
+    /// Creates the subnet `subnet-1` in the default VPC unless it exists, and returns a `networkConfiguration` with that subnet. The VPC's
+    /// default group admits the tasks of that group.
+    ///
+    /// # Panics
+    /// If the subnet is not created in time.
+    pub async fn network(&self) -> Value {
+        crate::harness::eventually("the subnet exists", TASK_LIMIT, || async {
+            match self
+                .client
+                .call_quorate("CreateNetworkResource", json!({"id": "subnet-1"}))
+                .await
+            {
+                Ok(_) => Some(()),
+                Err(error) => format!("{error:?}")
+                    .contains("exists already")
+                    .then_some(()),
+            }
+        })
+        .await;
+        json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}})
+    }
+
     /// Retries an idempotent operation until it succeeds, because the node may die during the call.
     ///
     /// # Panics

@@ -73,6 +73,12 @@ pub struct Config {
     pub metadata_port: Option<NonZeroU16>,
     /// Whether the instance joins the task network.
     pub task_network: TaskNetworkChoice,
+    /// Outside the task network, `awsvpc` tasks run without their security groups, and their ports are published on the machine.
+    pub unfiltered_awsvpc: bool,
+    /// The instance gets no task with a privileged container.
+    pub no_privileged: bool,
+    /// The process runtime runs only the sample application. `quorate dev` sets this when it finds no Docker.
+    pub only_sample: bool,
     /// The MTU of the task network; 50 less than that of the machine's interface if not given, or 80 less with WireGuard.
     pub task_mtu: Option<u16>,
     /// The file that lists the upstream DNS servers for names outside the cluster.
@@ -122,6 +128,9 @@ impl Default for Config {
             s3_region: "us-east-1".to_owned(),
             metadata_port: None,
             task_network: TaskNetworkChoice::Auto,
+            unfiltered_awsvpc: false,
+            no_privileged: false,
+            only_sample: false,
             task_mtu: None,
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             ingress_address: Ipv4Addr::UNSPECIFIED,
@@ -187,6 +196,16 @@ impl From<Span> for String {
 pub struct PortRange {
     first: u16,
     last: u16,
+}
+
+impl Default for PortRange {
+    /// The ports above the range that Linux gives to outgoing connections.
+    fn default() -> Self {
+        Self {
+            first: 61_000,
+            last: u16::MAX,
+        }
+    }
 }
 
 impl PortRange {
@@ -266,7 +285,7 @@ pub enum TaskNetworkChoice {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RuntimeChoice {
-    /// Keep the runtime that the agent used before. At the first start, use Docker if an engine responds, otherwise processes.
+    /// Keep the runtime that the agent used before. At the first start, use Docker, and wait until an engine responds.
     #[default]
     Auto,
     /// Use Docker, and fail if no engine responds.

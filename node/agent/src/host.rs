@@ -58,6 +58,9 @@ impl Host {
             - i64::from(config.reserved_memory))
         .max(0);
         let mut attributes = found_attributes(runtime.0);
+        if config.no_privileged {
+            attributes.remove("com.amazonaws.ecs.capability.privileged-container");
+        }
         attributes.extend(
             crate::own_address::detect(&config.nodes, None)
                 .map(|address| (ADDRESS.to_owned(), address.to_string())),

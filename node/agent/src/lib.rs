@@ -52,6 +52,7 @@ mod pidfd;
 mod plan;
 mod pulls;
 mod report;
+mod retire;
 pub mod runtime;
 mod s3;
 mod session;
@@ -78,9 +79,10 @@ pub use machine_check::{
     TaskProbes, host_firewall, probe_tasks, served_ports, target_ports, unencrypted_public_address,
 };
 pub use network::probe::{BlockedHop, HostFirewall, HostPort, Reach, Zones, reach_from_outside};
-pub use network::{DATAPLANE_COMMAND, NetworkMember};
+pub use network::{DATAPLANE_COMMAND, NetworkMember, has_wireguard};
+pub use retire::{LocalInstance, delete_volumes, local_instance};
 pub use runtime::choice::{
-    Detected, EngineHealth, ImageFacts, check_engine, detect, export_image, import_image,
+    EngineHealth, ImageFacts, check_engine, engine_version, export_image, import_image,
     inspect_image, remove_image,
 };
 pub use runtime::process::{PROCESS_SHIM, shim_main};

@@ -80,10 +80,9 @@ pub async fn run(
         data_dir: directory.path().to_owned(),
         ..config
     };
-    let Some(selected) = shutdown
-        .run_until_cancelled(select(&config, recorded.is_some(), &mut turn))
-        .await
-    else {
+    let waits = recorded.is_some() || config.runtime == RuntimeChoice::Auto;
+    let selection = select(&config, waits, &mut turn);
+    let Some(selected) = shutdown.run_until_cancelled(selection).await else {
         return Ok(());
     };
     resolve_nodes(&config).await;
@@ -99,10 +98,10 @@ pub async fn run(
             let running = run_on_docker(environment, &config, services, port, shutdown, turn);
             Box::pin(running).await
         }
-        Selected::Process { why } => {
+        Selected::Process => {
             identity.record_runtime(RuntimeChoice::Process)?;
-            info!(%why, "running tasks as processes");
-            let process = processes(directory.path())?;
+            info!("running tasks as processes");
+            let process = processes(directory.path())?.restricted_to_sample(config.only_sample);
             add_process_services(&mut services, &config, &process, connect);
             let mut environment = local_environment(process, &config, nodes, identity);
             let why = "the agent runs tasks as processes, not with Docker".to_owned();
@@ -246,7 +245,7 @@ fn without_network(config: &Config, host: &mut Host, why: String) -> Result<(), 
     }
     info!(
         why,
-        "tasks get no addresses, security groups or DNS names on this instance"
+        "this instance is not on the task network, so its tasks get no DNS names, and it runs awsvpc tasks only with the setting unfiltered-awsvpc"
     );
     host.attributes.insert(
         host::NETWORK_PROBLEM.to_owned(),
@@ -386,7 +385,7 @@ async fn select(
                 if !std::mem::replace(&mut has_warned, true) {
                     warn!(
                         error = with_causes(&error),
-                        "waiting for the Docker engine that holds this instance's containers"
+                        "waiting for the Docker engine. Install and start Docker. Only a new instance can run tasks without containers, with --runtime process"
                     );
                 }
                 turn();
@@ -411,6 +410,7 @@ fn local_environment<R: Runtime>(
         "ecs.capability.container-ordering",
         "ecs.capability.container-restart-policy",
         "ecs.capability.execute-command",
+        sites::BOUNDARIES_CAPABILITY,
         "quorate.capability.proxy",
         "quorate.capability.runtime-health",
         "quorate.capability.secrets",
@@ -426,6 +426,11 @@ fn local_environment<R: Runtime>(
         .into_iter()
         .chain(s3)
         .chain(config.metered.then_some(METERED_ATTRIBUTE))
+        .chain(
+            config
+                .unfiltered_awsvpc
+                .then_some(sites::UNFILTERED_ATTRIBUTE),
+        )
         .map(str::to_owned)
         .chain(runtime.capabilities())
     {
@@ -469,9 +474,14 @@ pub async fn clean(config: &Config) -> Result<usize, AgentError> {
                 runtime: "process",
                 source,
             })?;
-    let mut is_empty = identity.runtime() != Some(RuntimeChoice::Docker);
+    let recorded = identity
+        .runtime()
+        .or_else(|| runtime_of_first_release(config, &identity, directory.path()));
+    let config = &Config {
+        runtime: recorded.unwrap_or(RuntimeChoice::Process),
+        ..config.clone()
+    };
     if let Selected::Docker(docker) = choice::select(config).await? {
-        is_empty = true;
         Box::pin(faults::clean(config, &docker)).await;
         removed += end_all(&*docker, &instances)
             .await
@@ -481,9 +491,7 @@ pub async fn clean(config: &Config) -> Result<usize, AgentError> {
             })?;
     }
     remove_network(directory.path()).await?;
-    if is_empty {
-        identity.forget_runtime()?;
-    }
+    identity.forget_runtime()?;
     Ok(removed)
 }
 

@@ -49,8 +49,6 @@ pub enum SessionEvent {
     Stdout(Bytes),
     /// Standard error of a command without a terminal.
     Stderr(Bytes),
-    /// Something that the user should know.
-    Notice(String),
     /// The exit code. Nothing follows it.
     Exit(i32),
 }
@@ -179,7 +177,6 @@ impl SessionOutput {
                     .map(SessionEvent::Exit)
                     .map_err(io::Error::other),
                 Some(5) => Err(io::Error::other(text())),
-                Some(6) => Ok(SessionEvent::Notice(text())),
                 _ => continue,
             };
         }

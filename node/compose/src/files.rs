@@ -1,10 +1,11 @@
-//! Translates secrets, configs and mounted files. A small text file is delivered through Secrets Manager, and any other file
-//! through the registry.
+//! Translates secrets, configs and mounted files. A secret or a small text file is delivered through Secrets Manager, and any
+//! other file through the registry.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use quorate_resources::extensions::FileMode;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use quorate_resources::extensions::{BASE64_SUFFIX, FileMode};
 use serde_json::json;
 
 use super::item::{Item, Result};
@@ -13,6 +14,8 @@ use super::{Reader, external_name};
 
 /// Secrets Manager's limit.
 const VALUE_MAX_BYTES: u64 = 65_536;
+/// The most bytes whose base64 fits [`VALUE_MAX_BYTES`].
+const BINARY_MAX_BYTES: u64 = VALUE_MAX_BYTES / 4 * 3;
 const DEFAULT_MODE: u32 = 0o644;
 
 impl Reader {
@@ -27,20 +30,31 @@ impl Reader {
         let found = path
             .metadata()
             .map_err(|error| mount.item.error(format!("{}: {error}", path.display())))?;
+        let is_secret =
+            secret.as_ref().is_some_and(|it| it.contains("/secrets/")) && found.len() > 0;
         // An executable is copied unless it is a declared secret, because the file system for secrets may forbid execution.
         let fits = found.is_file()
             && (1..=VALUE_MAX_BYTES).contains(&found.len())
-            && (secret.as_ref().is_some_and(|it| it.contains("/secrets/"))
-                || found.mode() & 0o111 == 0);
-        let Some(text) = fits.then(|| std::fs::read_to_string(path).ok()).flatten() else {
-            if secret.is_some_and(|it| it.contains("/secrets/")) && found.len() > 0 {
-                self.project.notes.differs(
-                    &mount.item,
-                    "stored unencrypted, because only text of up to 64 KiB can be stored as a secret",
-                );
+            && (is_secret || found.mode() & 0o111 == 0);
+        let bytes = fits
+            .then(|| std::fs::read(path))
+            .transpose()
+            .map_err(|error| mount.item.error(format!("{}: {error}", path.display())))?;
+        let (target, text) = match bytes.map(String::from_utf8) {
+            Some(Ok(text)) => (mount.target.clone(), text),
+            Some(Err(binary)) if is_secret && found.len() <= BINARY_MAX_BYTES => (
+                format!("{}{BASE64_SUFFIX}", mount.target),
+                BASE64_STANDARD.encode(binary.as_bytes()),
+            ),
+            _ if is_secret => {
+                return Err(mount.item.error(
+                    "a secret must be one file, with up to 64 KiB of text or 48 KiB of other data. If it need not be encrypted, list it under configs",
+                ));
             }
-            self.copy(path, mount, mounts);
-            return Ok(());
+            _ => {
+                self.copy(path, mount, mounts);
+                return Ok(());
+            }
         };
         // A declared secret keeps the default, readable mode, because the user who runs `up` is seldom the container's user.
         if secret.is_none() && found.mode() & 0o777 != DEFAULT_MODE {
@@ -63,7 +77,7 @@ impl Reader {
         });
         mounts
             .files
-            .push(json!({"name": mount.target, "valueFrom": name}));
+            .push(json!({"name": target, "valueFrom": name}));
         self.project.secrets.insert(name, text);
         Ok(())
     }

@@ -29,6 +29,7 @@ mod networks;
 mod notes;
 mod order;
 mod ports;
+mod private_values;
 mod service;
 mod specification;
 #[cfg(test)]
@@ -438,6 +439,7 @@ impl Sources {
             .collect::<Result<_>>()?;
         let mut project = reader.project;
         project.services = order::in_order(services, &reader.relations, &mut project.notes)?;
+        private_values::move_to_secrets(&mut project, &reader.variables.substituted);
         domains::add(&mut project, &reader.sites, options)?;
         colocation::add_volume(&project.name, &mut project.services);
         ["version", "name"]

@@ -16,6 +16,8 @@ pub(super) struct Variables {
     pub(super) unset: BTreeSet<String>,
     /// Every variable that was used, with its worst outcome.
     pub(super) used: BTreeMap<String, Variable>,
+    /// The values of the variables that were used, apart from those that Compose and the shell set themselves.
+    pub(super) substituted: BTreeSet<String>,
     /// The Compose files and env files that were read.
     pub(super) files: BTreeSet<PathBuf>,
 }
@@ -34,6 +36,7 @@ impl Variables {
     pub(super) fn keep_records_of(&mut self, scope: Self) {
         self.unset = scope.unset;
         self.used = scope.used;
+        self.substituted = scope.substituted;
         self.files = scope.files;
     }
 
@@ -43,6 +46,9 @@ impl Variables {
             _ if result.is_empty() => Variable::Blank,
             _ => Variable::Defaulted,
         };
+        if state == Variable::Set && !matches!(name, "COMPOSE_PROJECT_NAME" | "PWD" | "HOME") {
+            self.substituted.insert(self.values[name].clone());
+        }
         let known = self.used.entry(name.to_owned()).or_insert(state);
         *known = state.max(*known);
     }

@@ -1,7 +1,8 @@
-//! Creates the default resources that every account has, once the state version supports them.
+//! Creates the default resources that every account has, once the state version supports them. Also writes the migration
+//! after the state version has risen.
 
 use quorate_core::{IdGenerator, StateVersion};
-use quorate_services::{Context, defaults};
+use quorate_services::{Context, defaults, migration};
 
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
 
@@ -14,18 +15,18 @@ impl Controller for Defaults {
     const GATHER_MS: u64 = 20;
 
     fn reconcile(&mut self, cx: &Context<'_>, _: Observations, mint: &mut IdGenerator) -> Step {
-        if defaults::exist(cx.state) {
+        let cx = &Context {
+            request: mint.request(),
+            ..*cx
+        };
+        if !defaults::exist(cx.state) && cx.state.version() >= StateVersion::NOTIFICATIONS {
+            Step::periodic(vec![defaults::create(cx)], 0)
+        } else if cx.state.awaits_migration() {
+            Step::periodic(vec![migration::next_command(cx)], 0)
+        } else if cx.state.is_migrated() {
             Step::default()
-        } else if cx.state.version() < StateVersion::NOTIFICATIONS {
-            Step::waiting_for(Wake::Always)
         } else {
-            Step::periodic(
-                vec![defaults::create(&Context {
-                    request: mint.request(),
-                    ..*cx
-                })],
-                0,
-            )
+            Step::waiting_for(Wake::Always)
         }
     }
 }

@@ -25,6 +25,9 @@ const AGAIN_MS: u64 = 10_000;
 /// original that is still running.
 const TAKE_OVER_GRACE_MS: u64 = 7 * 86_400_000;
 
+/// The time from a volume's creation to its first backup, unless its owner has chosen a schedule.
+const FIRST_DEFAULT_BACKUP_MS: u64 = 120_000;
+
 /// The controller that starts scheduled volume jobs.
 pub struct VolumeSchedules;
 
@@ -164,6 +167,19 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
     })
 }
 
+/// Whether a volume with the default schedule is so new that its program may still be initializing it.
+fn is_too_new(cx: &Context<'_>, holder: &Instance, users: &Users<'_>, name: &str) -> bool {
+    let has_default = || {
+        let volume = Volume::record(cx.state, &holder.cluster, name);
+        volume.is_ok_and(|it| {
+            users
+                .policy(name, &it.data)
+                .is_ok_and(|policy| policy.has_default_schedule)
+        })
+    };
+    cx.now.since_ms(holder.sticky_volumes[name].tied_at) < FIRST_DEFAULT_BACKUP_MS && has_default()
+}
+
 /// Starts the job that has waited longest on `holder`. An agent copies only one volume at a time.
 fn start(
     cx: &Context<'_>,
@@ -187,6 +203,7 @@ fn start(
 
             order.kind != JobKind::Backup
                 || !replicas::must_wait(cx.state, &holder.cluster, name, users)
+                    && !is_too_new(cx, holder, users, name)
         });
     let Some((order, mut row)) =
         due.min_by_key(|(order, row)| (order.kind != JobKind::Backup, row.data.attempted_at))

@@ -35,6 +35,7 @@ pub mod forecast;
 pub mod history;
 pub mod image_use;
 pub mod members;
+pub mod migrate;
 pub mod mint;
 pub mod monitoring;
 pub mod network;

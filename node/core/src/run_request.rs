@@ -80,13 +80,16 @@ pub fn decide(
         };
     };
     let launch = definition.launch(&ask.overrides);
-    let need = Need::of(
+    let mut need = Need::of(
         state,
         &ask.cluster,
         definition,
         &ask.overrides,
         &ask.network,
     );
+    if ask.count == 1 && matches!(ask.place, Place::Anywhere) {
+        need.data_home = state.data_home_of_family(&ask.cluster, definition);
+    }
     let problem = Problem {
         state,
         cluster: &ask.cluster,

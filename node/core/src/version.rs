@@ -64,8 +64,10 @@ impl StateVersion {
     pub const EXPERIMENTS: Self = Self(22);
     /// Adds the reports of silent neighbours, and suspected tasks. An exit before a restore or at a reboot completes no service.
     pub const NEIGHBOURS: Self = Self(23);
+    /// The version of release 0.4. It enforces what 0.3 only stored; see [`crate::migrate`].
+    pub const SAFE_DEFAULTS: Self = Self(24);
     /// The newest version in a release build. Builds for upgrade tests support one version more.
-    pub const CURRENT: Self = Self::NEIGHBOURS;
+    pub const CURRENT: Self = Self::SAFE_DEFAULTS;
     /// The newest version that this build supports.
     pub const NEWEST: Self = Self(Self::CURRENT.0 + cfg!(feature = "next-version") as u32);
 }

@@ -1,4 +1,4 @@
-//! Security groups for proxied traffic. Does no I/O.
+//! Security groups, network ACLs and the separation of VPCs, for proxied traffic. Does no I/O.
 //!
 //! A task's firewall admits every proxy, because it cannot see on whose behalf a connection comes. The proxy applies the rules instead.
 
@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use quorate_proto::agent::Rule;
 use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{Acl, Peering, Rule};
 
 use crate::table::{Change, Table};
 
 pub(crate) const TCP: u32 = 6;
 pub(crate) const UDP: u32 = 17;
+/// The client's port when a network ACL is asked about replies. Linux and the ephemeral ranges that AWS recommends all include it.
+const REPLY_PORT: u32 = 49_152;
 
 /// One end of a connection, with the attributes that security group rules match.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +23,8 @@ pub(crate) struct Party {
     /// The security groups. A party without groups is not filtered.
     pub(crate) groups: Vec<String>,
     pub(crate) subnets: Vec<String>,
+    /// The VPC of a task or a load balancer. Empty for a party that is in no single VPC.
+    pub(crate) vpc: String,
     /// Whether the party is an instance, which counts as part of every VPC.
     pub(crate) is_instance: bool,
 }
@@ -47,8 +51,69 @@ pub fn real_range(rule: &Rule, task_network: Option<Ipv4Net>) -> Option<Ipv4Net>
     rule.cidr?.net().filter(|cidr| !is_nominal(cidr))
 }
 
+/// The network ACLs and the peerings of an endpoint table.
+#[derive(Default)]
+pub struct Boundaries {
+    /// By subnet id.
+    acls: BTreeMap<String, Acl>,
+    /// By table key.
+    peerings: BTreeMap<String, Peering>,
+}
+
+impl Boundaries {
+    /// Follows changes of the table. Returns whether any of them was relevant.
+    pub fn apply(&mut self, changes: &[Change]) -> bool {
+        let mut is_changed = false;
+        for Change { key, old, new } in changes {
+            match (old, new) {
+                (_, Some(Value::Acl(acl))) => {
+                    self.acls.insert(acl.subnet_id.clone(), acl.clone());
+                }
+                (Some(Value::Acl(acl)), _) => drop(self.acls.remove(&acl.subnet_id)),
+                (_, Some(Value::Peering(peering))) => {
+                    self.peerings.insert(key.clone(), peering.clone());
+                }
+                (Some(Value::Peering(_)), _) => drop(self.peerings.remove(key)),
+                _ => continue,
+            }
+            is_changed = true;
+        }
+        is_changed
+    }
+
+    /// The subnet's network ACL, unless that ACL allows everything.
+    #[must_use]
+    pub fn acl(&self, subnet: &str) -> Option<&Acl> {
+        self.acls.get(subnet)
+    }
+
+    /// The VPC itself, and the VPCs that are peered with it.
+    pub fn connected<'a>(&'a self, vpc: &'a str) -> impl Iterator<Item = &'a str> {
+        let peers = self.peerings.values().filter_map(move |peering| {
+            let (requester, accepter) = (
+                peering.requester_vpc_id.as_str(),
+                peering.accepter_vpc_id.as_str(),
+            );
+            if requester == vpc {
+                Some(accepter)
+            } else {
+                (accepter == vpc).then_some(requester)
+            }
+        });
+        std::iter::once(vpc).chain(peers)
+    }
+}
+
+/// Whether the rule lets the members of its group connect to each other. Such a group, as of a Compose network that several
+/// projects share, connects its members across VPCs.
+#[must_use]
+pub fn joins_members(rule: &Rule) -> bool {
+    !rule.is_egress && rule.labels.contains(&rule.group)
+}
+
 #[derive(Default)]
 pub(crate) struct Policy {
+    boundaries: Boundaries,
     /// The rules by security group id, then by table key.
     rules: HashMap<String, BTreeMap<String, Rule>>,
     tasks: HashMap<Ipv4Addr, Party>,
@@ -61,6 +126,7 @@ pub(crate) struct Policy {
 
 impl Policy {
     pub(crate) fn apply(&mut self, changes: &[Change], table: &Table) {
+        self.boundaries.apply(changes);
         // Removals first: an address may pass from one task to another.
         for Change { key, old, .. } in changes {
             match old {
@@ -94,6 +160,7 @@ impl Policy {
                             address: one.address.into(),
                             groups: one.groups.clone(),
                             subnets,
+                            vpc: one.vpc_id.clone(),
                             is_instance: false,
                         },
                     );
@@ -162,6 +229,7 @@ impl Policy {
             address,
             groups: Vec::new(),
             subnets: Vec::new(),
+            vpc: String::new(),
             is_instance: address.is_loopback()
                 || self.bridge.is_some_and(|bridge| bridge.contains(&address))
                 || self
@@ -171,51 +239,106 @@ impl Policy {
         })
     }
 
-    /// Whether the groups of `to` let `from` in.
+    /// Whether the groups and the network ACL of `to` let `from` in.
     pub(crate) fn admits(&self, from: &Party, to: &Party, protocol: u32, port: u16) -> bool {
-        self.has_rule(to, false, from, (protocol, port.into()))
+        self.allows(to, false, from, (protocol, port.into()))
     }
 
-    /// Whether `from` may connect to `target`. Only tasks with their own address have security groups, so other targets are always allowed.
+    /// Whether `from` may connect to `target`. Only tasks with their own address are filtered, so other targets are always allowed.
     pub(crate) fn reaches(&self, from: &Party, target: Ipv4Addr, protocol: u32, port: u16) -> bool {
         self.tasks.get(&target).is_none_or(|to| {
-            self.lets_out(from, to, protocol, port) && self.admits(from, to, protocol, port)
+            self.is_connected(from, to)
+                && self.lets_out(from, to, protocol, port)
+                && self.admits(from, to, protocol, port)
         })
     }
 
-    /// Whether the egress rules of `from` allow a connection to `to`.
+    /// Whether the egress rules and the network ACL of `from` allow a connection to `to`.
     pub(crate) fn lets_out(&self, from: &Party, to: &Party, protocol: u32, port: u16) -> bool {
-        self.has_rule(from, true, to, (protocol, port.into()))
+        self.allows(from, true, to, (protocol, port.into()))
     }
 
-    fn has_rule(
-        &self,
-        own: &Party,
-        is_egress: bool,
-        peer: &Party,
-        (protocol, port): (u32, u32),
-    ) -> bool {
+    /// Whether the VPC of `to` is open to `from`. Only a task is kept out: a load balancer reaches the targets that it was given.
+    pub(crate) fn is_connected(&self, from: &Party, to: &Party) -> bool {
+        let shares_network = || {
+            let shared = to.groups.iter().filter(|group| from.groups.contains(group));
+            shared
+                .filter_map(|group| self.rules.get(group))
+                .flat_map(BTreeMap::values)
+                .any(joins_members)
+        };
+        from.is_instance
+            || from.vpc.is_empty()
+            || to.vpc.is_empty()
+            || self
+                .boundaries
+                .connected(&to.vpc)
+                .any(|vpc| vpc == from.vpc)
+            || shares_network()
+    }
+
+    fn allows(&self, own: &Party, is_egress: bool, peer: &Party, traffic: (u32, u32)) -> bool {
         let mut rules = own
             .groups
             .iter()
             .filter_map(|group| self.rules.get(group))
             .flat_map(BTreeMap::values);
-        own.groups.is_empty()
-            || rules.any(|rule| {
-                let has_port = rule.protocol.is_none_or(|number| {
-                    number == protocol
-                        && rule
-                            .from
-                            .is_none_or(|from| (from..=rule.to.unwrap_or(from)).contains(&port))
-                });
-                let has_peer = || {
-                    real_range(rule, self.range).is_some_and(|cidr| cidr.contains(&peer.address))
-                        || rule.labels.iter().any(|label| {
-                            peer.groups.contains(label) || peer.subnets.contains(label)
-                        })
-                        || rule.includes_instances && peer.is_instance
-                };
-                rule.is_egress == is_egress && has_port && has_peer()
+        let has_rule =
+            own.groups.is_empty() || rules.any(|rule| self.matches(rule, is_egress, peer, traffic));
+        has_rule && self.passes_acl(own, is_egress, peer, traffic)
+    }
+
+    /// Whether one of the party's subnets passes both the connection and its replies. An ACL does not apply inside its subnet.
+    fn passes_acl(&self, own: &Party, is_egress: bool, peer: &Party, traffic: (u32, u32)) -> bool {
+        let passes = |acl: &Acl, is_egress, traffic| {
+            let mut entries = acl.entries.iter();
+            let first = entries.find(|entry| {
+                entry
+                    .rule
+                    .as_ref()
+                    .is_some_and(|rule| self.matches(rule, is_egress, peer, traffic))
+            });
+            first.is_some_and(|entry| entry.is_allowed)
+        };
+        own.subnets.is_empty()
+            || own.subnets.iter().any(|subnet| {
+                self.boundaries.acl(subnet).is_none_or(|acl| {
+                    peer.subnets.contains(subnet)
+                        || passes(acl, is_egress, traffic)
+                            && passes(acl, !is_egress, (traffic.0, REPLY_PORT))
+                })
             })
+    }
+
+    fn matches(
+        &self,
+        rule: &Rule,
+        is_egress: bool,
+        peer: &Party,
+        (protocol, port): (u32, u32),
+    ) -> bool {
+        let has_port = rule.protocol.is_none_or(|number| {
+            number == protocol
+                && rule
+                    .from
+                    .is_none_or(|from| (from..=rule.to.unwrap_or(from)).contains(&port))
+        });
+        let has_peer = || {
+            real_range(rule, self.range).is_some_and(|cidr| cidr.contains(&peer.address))
+                || rule
+                    .labels
+                    .iter()
+                    .any(|label| peer.groups.contains(label) || peer.subnets.contains(label))
+                || rule.includes_instances && peer.is_instance
+        };
+        rule.is_egress == is_egress && has_port && has_peer()
+    }
+
+    /// Whether a network ACL restricts one of the party's subnets.
+    pub(crate) fn has_acl(&self, party: &Party) -> bool {
+        party
+            .subnets
+            .iter()
+            .any(|subnet| self.boundaries.acl(subnet).is_some())
     }
 }

@@ -101,6 +101,20 @@ impl Access {
         })
     }
 
+    /// Builds a client with the credentials of `quorate login`, unless there are none or they have expired.
+    pub(crate) fn signed_in_client(&self) -> Result<Option<Client>, Failure> {
+        let Some(login) = self.saved_login()?.read().ok().flatten().filter(is_current) else {
+            return Ok(None);
+        };
+        Ok(Some(Client::new(ClientConfig {
+            access_key_id: login.access_key_id,
+            secret_access_key: login.secret_access_key,
+            session_token: Some(login.session_token),
+            region: login.region,
+            ..self.config_without_keys()?
+        })?))
+    }
+
     /// Builds a client for unsigned requests.
     pub(crate) fn anonymous_client(&self) -> Result<Client, Failure> {
         Ok(Client::new(self.config_without_keys()?)?)
@@ -148,7 +162,7 @@ impl Access {
                 }
                 (None, None) => (
                     defaults::ACCESS_KEY_ID.to_owned(),
-                    defaults::SECRET_ACCESS_KEY.to_owned(),
+                    crate::dev::key::read().unwrap_or_else(|| "none".to_owned()),
                     None,
                 ),
                 (Some(_), None) => return Err(incomplete_key_pair("AWS_SECRET_ACCESS_KEY")),

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &str); 8] = [
     ),
     (
         "set up machines",
-        "init join token instance capacity cluster network registry",
+        "init join leave token instance capacity cluster network registry",
     ),
     (
         "control access",

@@ -70,6 +70,13 @@ enum Command {
     Init(Box<setup::InitArgs>),
     /// Join this machine to a cluster as a node or an agent. The token determines the cluster and the role
     Join(setup::JoinArgs),
+    /// Take this machine out of its cluster, and erase its keys and its state. Asks before it deletes a volume
+    Leave {
+        #[command(flatten)]
+        args: commands::leave::LeaveArgs,
+        #[command(flatten)]
+        client_args: ClientArgs,
+    },
     /// Create, list and revoke the tokens with which machines join
     Token {
         #[command(subcommand)]
@@ -450,7 +457,10 @@ async fn run_small(command: Command) -> Result<(), Failure> {
             client_args,
         } => Box::pin(commands::oidc::run(command, &client_args)).await,
         Command::Login { args, client_args } => commands::login::run(&args, &client_args).await,
-        Command::Logout(access) => access.saved_login()?.remove(),
+        Command::Leave { args, client_args } => {
+            Box::pin(commands::leave::run(&args, &client_args)).await
+        }
+        Command::Logout(access) => commands::login::logout(&access).await,
         Command::Console { client_args } => commands::console::run(&client_args).await,
         Command::Task {
             command,

@@ -71,6 +71,12 @@ impl TargetArgs {
 
     /// Returns the task to open a session in. For a service, this is its newest running task.
     pub(crate) async fn running_task(&self, client: &Client) -> Result<ecs::Task, Failure> {
+        let mut tasks = self.running_tasks(client).await?;
+        tasks.pop().ok_or_else(|| self.not_found())
+    }
+
+    /// Returns the named task, or all running tasks of the service. The last is the best for a session, and allows one.
+    pub(crate) async fn running_tasks(&self, client: &Client) -> Result<Vec<ecs::Task>, Failure> {
         let (ids, is_service) = match self.resolve(client).await? {
             Target::Task(id) if id.len() < 32 => return Err(self.not_found()),
             Target::Task(id) => (vec![id], false),
@@ -102,15 +108,15 @@ impl TargetArgs {
                     .filter(|task| !is_service || task.last_status == "RUNNING"),
             );
         }
-        let best = tasks.into_iter().max_by_key(|task| {
+        tasks.sort_by_key(|task| {
             (
                 task.enable_execute_command,
                 task.connectivity == "CONNECTED",
                 task.created_at.map(|at| at as u64),
             )
         });
-        match best {
-            Some(task) if task.enable_execute_command => Ok(task),
+        match tasks.last() {
+            Some(task) if task.enable_execute_command => Ok(tasks),
             Some(task) => Err(Failure::new(Exit::Failed, format!("the task {} was started without enableExecuteCommand", short(&task.task_arn))).next(match task.group.strip_prefix("service:") {
                 Some(service) => format!("turn it on with: quorate service update {service} --enable-execute-command --force-new-deployment"),
                 None => "start one with: quorate task run --enable-execute-command".to_owned(),

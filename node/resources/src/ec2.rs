@@ -20,6 +20,7 @@ kinds! {
     VpcEndpoint = "ec2:vpc-endpoint",
     FlowLog = "ec2:vpc-flow-log",
     PrefixList = "ec2:prefix-list",
+    Peering = "ec2:vpc-peering-connection",
 }
 
 /// The name of the group that every VPC has.
@@ -315,6 +316,25 @@ pascal_case! {
         pub description: Option<String>,
     }
 
+    pub struct Peering {
+        pub vpc_peering_connection_id: String,
+        pub status: PeeringStatus,
+        pub requester_vpc_info: PeeredVpc,
+        pub accepter_vpc_info: PeeredVpc,
+    }
+
+    pub struct PeeringStatus {
+        pub code: String,
+        pub message: String,
+    }
+
+    pub struct PeeredVpc {
+        pub vpc_id: String,
+        pub cidr_block: Ipv4Net,
+        pub owner_id: String,
+        pub region: String,
+    }
+
     pub struct Address {
         pub allocation_id: String,
         pub public_ip: Ipv4Addr,
@@ -332,6 +352,17 @@ impl AssociationState {
     }
 }
 
+impl Peering {
+    /// The VPC that this peering connects to `vpc`, if `vpc` is one of its ends.
+    pub fn other_end(&self, vpc: &str) -> Option<&PeeredVpc> {
+        if self.requester_vpc_info.vpc_id == vpc {
+            Some(&self.accepter_vpc_info)
+        } else {
+            (self.accepter_vpc_info.vpc_id == vpc).then_some(&self.requester_vpc_info)
+        }
+    }
+}
+
 impl Traffic {
     pub fn has_ports(&self) -> bool {
         matches!(self.ip_protocol.as_str(), "tcp" | "udp" | "icmp" | "icmpv6")
@@ -342,3 +373,5 @@ impl Traffic {
 pub const COMPOSE_NETWORK_TAG: &str = "quorate:compose-network";
 /// On a subnet: Express services that name no subnet use it in place of the default subnets.
 pub const EXPRESS_SUBNET_TAG: &str = "quorate:express";
+/// On a resource that an upgrade created or changed in order to keep existing connections.
+pub const UPGRADE_TAG: &str = "quorate:kept-by-upgrade";

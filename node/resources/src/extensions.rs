@@ -15,14 +15,43 @@ pub const SEED_LABEL: &str = "quorate.seed";
 pub const SEED_ROOT: &str = "volume";
 /// A label on a sticky volume. With the value `many`, several tasks may write to the volume at once.
 pub const WRITERS_LABEL: &str = "quorate.writers";
-/// A container label with any value. The container is not created if its image declares a volume that has no mount.
+/// A container label. With the value `true`, the container is not created if its image declares a volume that has no mount.
 pub const REQUIRE_MOUNTS_LABEL: &str = "quorate.require-mounts";
 /// A label on any container of a task. With the value `false`, the agent does not restart the task while it cannot reach a leader.
 pub const OFFLINE_RESTART_LABEL: &str = "quorate.offline-restart";
+/// A label on any container of a task. With the value `false`, the task may start on a machine that lacks the files which it wrote
+/// to a host path or a shared Docker volume.
+pub const FOLLOW_DATA_LABEL: &str = "quorate.follow-data";
+/// A container label with the id of an image that was built on the machine, so that a new build changes the definition.
+pub const IMAGE_ID_LABEL: &str = "quorate.image-id";
 /// The name suffix of a sticky volume whose only purpose is to keep services on one instance.
 pub const COLOCATION_SUFFIX: &str = "_quorate-colocation";
 /// The maximum number of ports that a service with [`Extensions::optional_ports`] can publish.
 pub const PORTS_MAX: usize = 128;
+
+/// The attribute of an agent that replaces an [`argument_reference`], and decodes a file with [`BASE64_SUFFIX`].
+pub const ARGUMENTS_CAPABILITY: &str = "quorate.capability.secret-arguments";
+/// A secret whose variable starts with this is a word of a command. It is not put into the container's environment.
+pub const ARGUMENT_PREFIX: &str = "QUORATE_ARGUMENT_";
+
+/// Follows the path of a secret file whose value is base64. The agent writes the decoded bytes to that path.
+pub const BASE64_SUFFIX: &str = ":base64";
+
+/// The word in a command, an entry point or a health check that the agent replaces with the value of the secret `variable`.
+#[must_use]
+pub fn argument_reference(variable: &str) -> String {
+    format!("{{{{{variable}}}}}")
+}
+
+/// The name of the secret that holds a variable's value. Characters that Secrets Manager refuses are written in hexadecimal.
+#[must_use]
+pub fn variable_secret(prefix: &str, variable: &str) -> String {
+    let encoded = variable.bytes().map(|byte| match byte {
+        b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'_' | b'.' => char::from(byte).to_string(),
+        _ => format!("={byte:02x}"),
+    });
+    prefix.to_owned() + &String::from_iter(encoded)
+}
 
 /// Declares a struct whose members are left out of JSON when they have their default.
 macro_rules! sparse {

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 /// The attribute with the name of an instance's site. All instances without it form one site.
@@ -18,6 +19,10 @@ pub const KEY_ATTRIBUTE: &str = "quorate.wireguard-key";
 pub const METERED_ATTRIBUTE: &str = "quorate.metered";
 /// The attribute of an agent that can pull the images of a task before the task is assigned.
 pub const PULL_CAPABILITY: &str = "quorate.capability.pull-first";
+/// The attribute of an agent that enforces network ACLs, the separation of VPCs, guarded host ports and a drill's confinement.
+pub const BOUNDARIES_CAPABILITY: &str = "quorate.capability.network-boundaries";
+/// The attribute of an agent with the setting `unfiltered-awsvpc`.
+pub const UNFILTERED_ATTRIBUTE: &str = "quorate.unfiltered-awsvpc";
 /// The text after `(deployment ID)` in the service event that names the machines which a daemon's deployment has not reached.
 pub const ABSENT_EVENT: &str = "will reach these disconnected machines when they return:";
 /// The text of the service event with which the pulls of a deployment begin.
@@ -37,6 +42,15 @@ pub struct NetworkConfiguration {
     pub is_encrypted: bool,
     /// Each `HOST:PORT` at which agents of other sites reach a node's peer port.
     pub public_addresses: Vec<String>,
+    /// Whether an operator has chosen clear text, as opposed to never having chosen.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_encryption_declined: bool,
+    /// The ranges outside the cluster that may connect to the dynamic host ports of load balancers' targets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outside_proxies: Vec<Ipv4Net>,
+    /// The ranges outside the cluster that the tasks of a restore drill may connect to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drill_destinations: Vec<Ipv4Net>,
 }
 
 kinds!(NetworkConfiguration = "quorate:network-configuration");
@@ -47,8 +61,22 @@ impl NetworkConfiguration {
     /// Keeps a join token below its size limit.
     pub const ADDRESSES_MAX: usize = 7;
 
-    /// Validates the public addresses.
+    /// The most entries in each list of ranges. Every range is a firewall rule on every instance.
+    pub const RANGES_MAX: usize = 100;
+
+    /// Validates the public addresses and the ranges.
     pub fn check(&self) -> Result<(), String> {
+        if self
+            .outside_proxies
+            .len()
+            .max(self.drill_destinations.len())
+            > Self::RANGES_MAX
+        {
+            return Err(format!(
+                "There can be at most {} address ranges.",
+                Self::RANGES_MAX
+            ));
+        }
         if self.public_addresses.len() > Self::ADDRESSES_MAX {
             return Err(format!(
                 "There can be at most {} public addresses.",

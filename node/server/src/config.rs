@@ -72,7 +72,7 @@ pub struct Config {
     /// The directory for image layers. The default is `blobs` in the data directory.
     pub blob_dir: Option<PathBuf>,
     /// Disk space that the blob store leaves free, in MiB.
-    pub blob_reserve_mib: u64,
+    pub blob_reserve_mib: Option<u64>,
     /// An S3-compatible bucket for blobs, in place of a copy on each node: `https://HOST/BUCKET[/PREFIX]`.
     pub blob_s3_url: Option<String>,
     /// The bucket's region.
@@ -150,7 +150,7 @@ impl Default for Config {
             audit_mib: 256,
             logs_mib: 4096,
             blob_dir: None,
-            blob_reserve_mib: 1024,
+            blob_reserve_mib: None,
             blob_s3_url: None,
             blob_s3_region: "us-east-1".into(),
             blob_s3_key: None,
@@ -173,7 +173,7 @@ impl Default for Config {
             backup_dir: None,
             backup_every: Span::from_millis(3_600_000),
             backup_keep: 24,
-            backup_encrypt: false,
+            backup_encrypt: true,
             backup_blobs: false,
             stopped_kept: Span::from_millis(Policy::default().stopped_kept_ms),
             history: Span::from_millis(24 * 60 * 60 * 1000),

@@ -14,15 +14,15 @@ use crate::entropy;
 use crate::files::{Files as _, Fs};
 use crate::gateway::Gateway;
 
-/// While this file is in the data directory, founding is not finished. It holds the input of ConfigureNetwork, or nothing.
+/// While this file is in the data directory, founding is not finished. It holds the input of ConfigureNetwork.
 pub(crate) const MARKER: &str = "founding";
 /// The tokens as JSON, for `quorate init` to print and remove.
 pub const FIRST_TOKENS: &str = "first-join-tokens";
 
-const TOKEN_TTL_S: u64 = 24 * 3600;
-/// Enough for five nodes.
-const NODE_USES: u32 = 4;
-const AGENT_USES: u32 = 100;
+/// The first tokens stay in shell histories, so they allow only what the installation guide needs: three machines, within an hour.
+const TOKEN_TTL_S: u64 = 3600;
+const NODE_USES: u32 = 2;
+const AGENT_USES: u32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(100);
 

@@ -46,6 +46,7 @@ mod oidc;
 mod outbound;
 mod own_address;
 mod released;
+mod revocation;
 mod security;
 mod services;
 mod setup;
@@ -65,4 +66,4 @@ pub use quorate_raft::{entropy, files};
 #[doc(hidden)]
 pub use released::*;
 pub use services::NodeServices;
-pub use setup::{join_cluster, prepare_founding, prepare_founding_with, write_restored_access_key};
+pub use setup::{join_cluster, prepare_founding, write_restored_access_key};

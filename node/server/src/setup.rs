@@ -28,12 +28,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Prepares the data directory so that the node's next start founds a closed (TLS-only) cluster. Sets `advertise` if the node
 /// listens on all addresses.
-pub fn prepare_founding(config: &mut Config) -> Result<(), ServerError> {
-    prepare_founding_with(config, &NetworkConfiguration::default())
-}
-
-/// Like [`prepare_founding`], for a cluster that starts with these network settings.
-pub fn prepare_founding_with(
+pub fn prepare_founding(
     config: &mut Config,
     network: &NetworkConfiguration,
 ) -> Result<(), ServerError> {
@@ -42,15 +37,9 @@ pub fn prepare_founding_with(
         settings: Settings::founded(),
         has_verified_nodes: true,
     };
-    let input = (*network != NetworkConfiguration::default()).then(|| {
-        serde_json::json!({"encrypted": network.is_encrypted, "publicAddresses": network.public_addresses}).to_string()
-    });
-    let written = store::save(&config.data_dir, &stored).and_then(|()| {
-        write_secret(
-            &config.data_dir.join(founding::MARKER),
-            &input.unwrap_or_default(),
-        )
-    });
+    let input = serde_json::json!({"encrypted": network.is_encrypted, "publicAddresses": network.public_addresses});
+    let written = store::save(&config.data_dir, &stored)
+        .and_then(|()| write_secret(&config.data_dir.join(founding::MARKER), &input.to_string()));
     Ok(written.map_err(|source| BeginError::DataDirectory {
         path: config.data_dir.clone(),
         source,

@@ -238,7 +238,7 @@ pub struct TableEntry {
     /// absent: the entry is removed
     #[prost(
         oneof = "table_entry::Value",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
     )]
     pub value: ::core::option::Option<table_entry::Value>,
 }
@@ -295,6 +295,14 @@ pub mod table_entry {
         /// an older agent skips it, and so sends the replica no traffic
         #[prost(message, tag = "23")]
         CheckedEndpoint(super::CheckedEndpoint),
+        #[prost(message, tag = "24")]
+        Acl(super::Acl),
+        #[prost(message, tag = "25")]
+        Peering(super::Peering),
+        #[prost(message, tag = "26")]
+        GuardedPorts(super::GuardedPorts),
+        #[prost(message, tag = "27")]
+        Perimeter(super::Perimeter),
     }
 }
 /// The key is the instance's id.
@@ -346,6 +354,52 @@ pub struct Interface {
     /// only the replicas of that service may connect to these ports
     #[prost(uint32, repeated, tag = "6")]
     pub private_ports: ::prost::alloc::vec::Vec<u32>,
+    /// empty while VPCs are not separated
+    #[prost(string, tag = "7")]
+    pub vpc_id: ::prost::alloc::string::String,
+}
+/// The network ACL of a subnet. The first matching entry decides, and traffic that matches no entry is denied.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Acl {
+    #[prost(string, tag = "1")]
+    pub subnet_id: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub entries: ::prost::alloc::vec::Vec<AclEntry>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AclEntry {
+    #[prost(message, optional, tag = "1")]
+    pub rule: ::core::option::Option<Rule>,
+    #[prost(bool, tag = "2")]
+    pub is_allowed: bool,
+}
+/// Two VPCs whose tasks may reach each other.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Peering {
+    #[prost(string, tag = "1")]
+    pub requester_vpc_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub accepter_vpc_id: ::prost::alloc::string::String,
+}
+/// Host ports of one task that only the cluster may connect to. Only the task's own instance gets the entry.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GuardedPorts {
+    #[prost(uint32, repeated, tag = "1")]
+    pub tcp: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "2")]
+    pub udp: ::prost::alloc::vec::Vec<u32>,
+}
+/// The exceptions at the edge of the cluster.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Perimeter {
+    /// they may connect to guarded ports
+    #[prost(message, repeated, tag = "1")]
+    pub outside_proxies: ::prost::alloc::vec::Vec<Cidr>,
+    /// tasks may reach no outside address except `allowed_destinations`
+    #[prost(bool, tag = "2")]
+    pub is_confined: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub allowed_destinations: ::prost::alloc::vec::Vec<Cidr>,
 }
 /// A replica with a route check. While the check passes from an agent's machine, that agent adds the endpoint to its own table.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -18,8 +18,10 @@ const MARKUP = '<img src=x onerror="window.injected=1">';
 const LIMIT_MS = 60000;
 const env = {
   ...process.env, QUORATE_ENDPOINTS: origins.join(), AWS_ENDPOINT_URL_ECS: origins[0], AWS_REGION: "us-east-1",
-  AWS_ACCESS_KEY_ID: "AKIAQUORATEDEV000000", AWS_SECRET_ACCESS_KEY: "quorate-dev-secret-not-for-production",
+  AWS_ACCESS_KEY_ID: "AKIAQUORATEDEV000000",
 };
+// `quorate env` creates the key that `quorate dev` will use.
+env.AWS_SECRET_ACCESS_KEY = execFileSync(binary, ["env"], { encoding: "utf8" }).match(/AWS_SECRET_ACCESS_KEY='?([^'\s]+)/)[1];
 const quorate = (words, input = "", more = {}) => execFileSync(binary, words, { env: { ...env, ...more }, input, encoding: "utf8" });
 const json = (...words) => JSON.parse(quorate([...words, "--output", "json"]));
 const pidOf = (report, address) => Number(report.match(new RegExp(`(\\d+) +${address}`))[1]);

@@ -14,8 +14,10 @@ from machines import (
     BUSYBOX,
     HOME,
     OFFICE,
+    SUBNET,
     Machine,
     boto3,
+    create_subnet,
     found,
     main,
     make_first_node_leader,
@@ -26,7 +28,7 @@ from machines import (
 )
 
 REPOSITORY = pathlib.Path(__file__).parents[3]
-NETWORK = {"awsvpcConfiguration": {"subnets": ["subnet-0123456789abcdef0"]}}
+NETWORK = {"awsvpcConfiguration": {"subnets": [SUBNET]}}
 MINIO = f"http://{OFFICE}:9000"
 # The application in the task. It has no setting of its own, and the same code would run on AWS.
 APPLICATION = """
@@ -37,7 +39,9 @@ print(secret, boto3.client("s3").get_object(Bucket="shop", Key="price")["Body"].
 
 
 def start(flags=""):
-    return found(f"quorate init --advertise {OFFICE} {flags}")
+    ecs = found(f"quorate init --advertise {OFFICE} {flags}")
+    create_subnet()
+    return ecs
 
 
 def worker(flags="", variables=""):

@@ -9,10 +9,10 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from machines import BUSYBOX, OFFICE, Machine, boto3, found, office, token, until
+from machines import BUSYBOX, OFFICE, SUBNET, Machine, boto3, create_subnet, found, office, token, until
 
 PORT = 7000
-NETWORK = {"awsvpcConfiguration": {"subnets": ["subnet-0123456789abcdef0"]}}
+NETWORK = {"awsvpcConfiguration": {"subnets": [SUBNET]}}
 POLICY = "arn:aws:iam::aws:policy/service-role/AWSFaultInjectionSimulatorECSAccess"
 TRUST = {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "fis.amazonaws.com"}}
 APPLICATION = "trap exit TERM; /bin/tail -f /dev/null & /bin/httpd -p 80; while :; do echo >>/tmp/ticks; sleep 0.2; done"
@@ -23,6 +23,7 @@ class Cluster:
 
     def __init__(self, nodes=1, agent_flags=""):
         self.ecs = found(f"quorate init --advertise {OFFICE}")
+        create_subnet()
         self.machine = Machine("worker", has_nat=False)
         # With cgroup v1 a frozen process cannot be killed, so the test's namespaces would never end.
         atexit.register(self.machine.attempt, "docker unpause $(docker ps -q -f status=paused)")

@@ -64,7 +64,7 @@ def behind_a_proxy():
 
 def slow_line():
     """Old tasks serve during pulls, a pull resumes after a power cut, and an image for another architecture is not placed."""
-    ecs = found(f"quorate init --advertise {OFFICE} --encrypt-network")
+    ecs = found(f"quorate init --advertise {OFFICE}")
     hub, shop = Machine("hub", has_nat=False), Machine("shop-1")
     hub.run_agent(f"quorate join {token()}")
     shop.run_agent("quorate join " + token("quorate token create --site shop-1"))

@@ -25,6 +25,7 @@ import boto3
 
 HOME = pathlib.Path(os.environ["SITES_HOME"])
 OFFICE = "203.0.113.1"
+SUBNET = "subnet-0123456789abcdef0"
 BUSYBOX = "quorate-test/busybox"
 GUIDE = pathlib.Path(__file__).parents[3] / "docs/how-to/sites.md"
 
@@ -99,6 +100,14 @@ def start_first_node(shell, init):
     ecs = boto3.client("ecs", endpoint_url=os.environ["AWS_ENDPOINT_URL_ECS"].split(",")[0])
     ecs.create_cluster(clusterName="default")
     return ecs
+
+
+def create_subnet():
+    """Creates `SUBNET` in the default VPC, whose default group then admits the cluster."""
+    until("the subnet", lambda: not office.attempt(f"quorate network create {SUBNET}").returncode)
+    ec2 = boto3.client("ec2", endpoint_url=os.environ["AWS_ENDPOINT_URL_ECS"].split(",")[0])
+    (group,) = ec2.describe_security_groups(Filters=[{"Name": "group-name", "Values": ["default"]}])["SecurityGroups"]
+    ec2.authorize_security_group_ingress(GroupId=group["GroupId"], IpPermissions=[{"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}])
 
 
 def make_first_node_leader():

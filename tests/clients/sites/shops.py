@@ -7,7 +7,9 @@ from machines import (
     BUSYBOX,
     HOME,
     OFFICE,
+    SUBNET,
     Machine,
+    create_subnet,
     found,
     guide,
     main,
@@ -57,7 +59,8 @@ def till_address(ecs, machine):
 def tills(ecs, shops):
     """Runs the daemon `till` in every shop, and returns the addresses of its tasks."""
     define(ecs, "till", "v1")
-    office.sh(guide("quorate service create till") + " --subnet subnet-1")
+    create_subnet()
+    office.sh(guide("quorate service create till") + f" --subnet {SUBNET}")
     until("the tills", lambda: len(running(ecs, "till")) == len(shops))
     return [till_address(ecs, one) for one in shops]
 
@@ -103,7 +106,7 @@ def encrypted():
 
 def second_day():
     """A running cluster turns encryption on. A balancer reaches a bridge task, and a blocked port is named."""
-    ecs, hub = head_office("quorate init")
+    ecs, hub = head_office("quorate init --no-encrypt-network")
     other = Machine("other", has_nat=False)
     other.run_agent(f"quorate join {token()}")
     define(ecs, "web", "v1", "bridge")

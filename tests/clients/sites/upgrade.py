@@ -242,5 +242,69 @@ def project():
     assert not restored & (acknowledged - after_backup)
 
 
+def network_of(ec2, name):
+    """Creates a VPC with a subnet and a group, and returns the `awsvpcConfiguration`."""
+    vpc = ec2.create_vpc(CidrBlock="10.20.0.0/16")["Vpc"]["VpcId"]
+    subnet = ec2.create_subnet(VpcId=vpc, CidrBlock="10.20.1.0/24")["Subnet"]["SubnetId"]
+    return {"subnets": [subnet], "securityGroups": [ec2.create_security_group(VpcId=vpc, GroupName=name, Description=name)["GroupId"]]}
+
+
+def serve(ecs, name, network, script):
+    container = {"name": "app", "image": BUSYBOX, "memory": 32, "command": ["sh", "-c", script], "portMappings": [{"containerPort": 80}]}
+    ecs.register_task_definition(family=name, networkMode="awsvpc", containerDefinitions=[container])
+    ecs.create_service(serviceName=name, taskDefinition=name, desiredCount=1, networkConfiguration={"awsvpcConfiguration": network})
+    until(f"the service {name}", lambda: ecs.describe_services(services=[name])["services"][0]["runningCount"])
+
+
+def fetches(servers, name):
+    """The lines that the client `name` has printed, one for each request."""
+    server, container = running(servers, f"client={name};")
+    return server.sh(f"docker logs {container}").splitlines()
+
+
+def defaults():
+    """A site of 0.3.0 has a task under ids that were copied from AWS, and two VPCs that talk without a peering."""
+    install_cli(os.path.abspath(sys.argv[2]))
+    servers = three_servers()
+    deploy(servers[0])
+    endpoint = f"https://{servers[0].address}:6570"
+    ecs, ec2 = boto3.client("ecs", endpoint_url=endpoint), boto3.client("ec2", endpoint_url=endpoint)
+    front, back = network_of(ec2, "front"), network_of(ec2, "back")
+    rule = {"IpProtocol": "tcp", "FromPort": 80, "ToPort": 80, "UserIdGroupPairs": [{"GroupId": front["securityGroups"][0]}]}
+    ec2.authorize_security_group_ingress(GroupId=back["securityGroups"][0], IpPermissions=[rule])
+    server = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"
+    serve(ecs, "back", back, server)
+    serve(ecs, "copied", {"subnets": ["subnet-0abc"], "securityGroups": ["sg-0abc"]}, server)
+    client = "while :; do for to in back copied; do timeout 5 wget -qO- http://$to.default.internal/ 2>&1 || echo failed $to; done; sleep 0.1; done"
+    serve(ecs, "front", front, f"client=front; {client}")
+    until("both servers answer", lambda: fetches(servers, "front")[-10:] == ["ok"] * 10)
+    until("the first rows", lambda: writes(servers)[0])
+    until("the balancers", lambda: all(server.page(f"{server.address}:{PORT}") == "shop" for server in servers))
+    machine = next(server for server in servers if server.attempt("docker ps | grep -- '->80/tcp' | grep copied").returncode == 0)
+    published = machine.address + ":" + re.search(r":(\d+)->80/tcp", machine.sh("docker ps | grep copied"))[1]
+    assert office.page(published) == "ok"
+    earlier, earlier_failures = len(fetches(servers, "front")), writes(servers)[1]
+    before = [server.containers() for server in servers]
+    load = Load(servers)
+
+    upgrade(servers)
+    until("the peerings", lambda: ec2.describe_vpc_peering_connections()["VpcPeeringConnections"])
+    until("the published port is closed to outsiders", lambda: not office.page(published))
+    # Leaves time for a wrong decision of a controller to take effect.
+    time.sleep(15)
+    requests, failed = load.end()
+    fetched = fetches(servers, "front")[earlier:]
+    print(f"         {requests} requests from outside, {len(fetched)} between tasks")
+    assert [server.containers() for server in servers] == before
+    assert not failed, f"{failed} of {requests} requests failed"
+    assert set(fetched) == {"ok"}, [line for line in fetched if line != "ok"]
+    assert writes(servers)[1] == earlier_failures
+
+    # The group of `copied` admits the whole cluster, but a new VPC has no peering.
+    serve(ecs, "stranger", network_of(ec2, "stranger"), f"client=stranger; {client}")
+    until("the stranger fails", lambda: {"failed back", "failed copied"} <= set(fetches(servers, "stranger")))
+    assert "ok" not in fetches(servers, "stranger")
+
+
 if __name__ == "__main__":
-    main({"project": project})
+    main({"project": project, "defaults": defaults})

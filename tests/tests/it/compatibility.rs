@@ -71,6 +71,12 @@ fn what_c386eb15_stored_opens_whole() {
     open_release("c386eb15");
 }
 
+/// The fixture of 0.3.0 also has a project's versions, a team's secret, an experiment template and an Auto Scaling group.
+#[test]
+fn what_f117e251_stored_opens_whole() {
+    open_release("f117e251");
+}
+
 fn open_release(release: &str) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/open_release.py");
     let mut command = std::process::Command::new("python3");

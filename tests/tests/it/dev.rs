@@ -55,12 +55,15 @@ async fn slow_dev_has_the_task_network_and_removes_it() {
 }
 
 /// A service with its own address answers by name.
-async fn services_have_names(engine: &Engine) {
+async fn services_have_names(engine: &Engine, home: &Path) {
     let config = ClientConfig {
         endpoints: vec![format!("http://127.0.0.1:{BASE_PORT}")],
         region: "us-east-1".to_owned(),
         access_key_id: "AKIAQUORATEDEV000000".to_owned(),
-        secret_access_key: "quorate-dev-secret-not-for-production".to_owned(),
+        secret_access_key: std::fs::read_to_string(home.join(".quorate-dev-key"))
+            .expect("dev has written its key")
+            .trim()
+            .to_owned(),
         session_token: None,
         timeout: READY_LIMIT,
     };
@@ -72,7 +75,7 @@ async fn services_have_names(engine: &Engine) {
         json!({"family": "web", "networkMode": "awsvpc", "containerDefinitions": [container]}),
     )
     .await;
-    let network = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
+    let network = ecs.network().await;
     ecs.call("CreateService", json!({"serviceName": "web", "taskDefinition": "web", "desiredCount": 2, "networkConfiguration": network})).await;
     // The tasks are on different agents, and the first reaches both.
     let script = "for one in $(nslookup -type=a web.default.internal | awk '/^Address: [0-9.]*$/ {print $2}'); do wget -qO- http://$one:8080/; done";
@@ -105,7 +108,8 @@ async fn services_have_names(engine: &Engine) {
 async fn story(runtime: &str, engine: Option<&Engine>) {
     let scratch = tempfile::tempdir().expect("there is a place for temporary files");
     let (cgroups_before, containers_before) = (cgroups(), containers(runtime));
-    let mut dev = start(scratch.path(), runtime, engine);
+    let home = tempfile::tempdir().expect("there is a place for temporary files");
+    let mut dev = start(scratch.path(), home.path(), runtime, engine);
     let pid = ProcessId::of(dev.id().expect("it runs")).expect("it runs");
     let output = dev.stdout.take().expect("its output is a pipe");
     let url = timeout(READY_LIMIT, first_url(output))
@@ -123,8 +127,14 @@ async fn story(runtime: &str, engine: Option<&Engine>) {
     assert_eq!(answer.status, 200, "{answer:?}");
     let curl = run("curl", &["--silent", "--show-error", "--fail", &url]);
     assert!(!curl.is_empty());
+    let key = home
+        .path()
+        .join(".quorate-dev-key")
+        .metadata()
+        .expect("dev has written its key");
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&key) & 0o777, 0o600);
     if let Some(engine) = engine {
-        services_have_names(engine).await;
+        services_have_names(engine, home.path()).await;
     }
     let children = descendants(pid.pid);
     assert!(
@@ -164,7 +174,7 @@ fn containers(runtime: &str) -> String {
     }
 }
 
-fn start(scratch: &Path, runtime: &str, engine: Option<&Engine>) -> Child {
+fn start(scratch: &Path, home: &Path, runtime: &str, engine: Option<&Engine>) -> Child {
     let mut dev = Command::new(quorate_binary());
     dev.args(["dev", "--runtime", runtime, "--base-port", BASE_PORT]);
     match engine {
@@ -173,6 +183,8 @@ fn start(scratch: &Path, runtime: &str, engine: Option<&Engine>) -> Child {
     };
     // Put its temporary data directory where the test can check that it is deleted.
     dev.env("TMPDIR", scratch)
+        .env("HOME", home)
+        .env_remove("SUDO_UID")
         .stdout(Stdio::piped())
         .stdin(Stdio::null())
         .kill_on_drop(true);

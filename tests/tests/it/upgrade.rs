@@ -179,14 +179,34 @@ async fn release_c386eb15_is_upgraded_node_by_node_under_load_and_no_task_restar
     upgrade_with_killed_leaders(built("QUORATE_C386EB15_BIN", "c386eb15/quorate")).await;
 }
 
-/// The script builds three machines with Docker in namespaces.
+#[tokio::test]
+async fn release_f117e251_is_upgraded_node_by_node_under_load_and_no_task_restarts() {
+    upgrade_with_killed_leaders(built("QUORATE_F117E251_BIN", "f117e251/quorate")).await;
+}
+
 #[test]
 fn slow_a_project_of_c386eb15_keeps_its_tasks_rows_backups_and_images() {
+    upgrade_site(
+        "project",
+        &built("QUORATE_C386EB15_BIN", "c386eb15/quorate"),
+    );
+}
+
+#[test]
+fn slow_a_site_of_f117e251_with_copied_ids_and_two_vpcs_loses_no_request() {
+    upgrade_site(
+        "defaults",
+        &built("QUORATE_F117E251_BIN", "f117e251/quorate"),
+    );
+}
+
+/// Runs a scenario of the script, which builds three machines with Docker in namespaces.
+fn upgrade_site(scenario: &str, released: &Path) {
     let status = Command::new(tool("QUORATE_PYTHON", "python3"))
         .arg("-B")
         .arg(client("sites/upgrade.py"))
-        .arg("project")
-        .arg(built("QUORATE_C386EB15_BIN", "c386eb15/quorate"))
+        .arg(scenario)
+        .arg(released)
         .env("QUORATE_BIN", quorate_binary())
         .status();
     assert!(status.expect("Python starts").success());

@@ -1,4 +1,5 @@
-//! The nftables table of one instance, as scripts for `nft -f`: source checks, NAT and security groups. Does no I/O.
+//! The nftables table of one instance, as scripts for `nft -f`: source checks, NAT and security groups, with the rules of
+//! [`boundaries`] and [`perimeter`]. Does no I/O.
 //!
 //! It holds the rules of the groups that local tasks have, and an address set for each group or subnet that those rules name. A task on another
 //! instance therefore costs at most one element in each of a few sets.
@@ -8,22 +9,21 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use quorate_dataplane::{
-    CONNECT_PORT, Change, DNS_PORT, OwnNetwork, PROXY_MARK, STABLE_RANGE, StableAddresses,
-    VIRTUAL_RANGE, gateway, real_range,
+    Boundaries, CONNECT_PORT, Change, DNS_PORT, OwnNetwork, PROXY_MARK, STABLE_RANGE,
+    StableAddresses, VIRTUAL_RANGE, gateway, joins_members,
 };
 use quorate_proto::agent::table_entry::Value;
 use quorate_proto::agent::{Interface, Rule, Wireguard};
 use sha2::{Digest as _, Sha256};
 
+use super::boundaries::{self, RuleSet};
 use super::drains::Drains;
+use super::matches::{PortSide, list, peers, ports, set_name};
 use super::names::{OVERLAY, VETH_PREFIX, table_name};
+use super::perimeter::{self, Perimeter};
 use super::probe::probe_address;
 use super::resets::RESET_MARK;
 use super::translations::{self, Translations};
-
-const ICMP: u32 = 1;
-const TCP: u32 = 6;
-const UDP: u32 = 17;
 
 /// Another instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,13 @@ pub(super) struct Peer {
 pub(super) struct Firewall {
     own: OwnNetwork,
     metadata_port: u16,
-    /// The addresses in each group and VPC subnet.
+    /// Whether the machine also needs the IPv6 table.
+    pub(super) has_ipv6: bool,
+    boundaries: Boundaries,
+    perimeter: Perimeter,
+    /// The rules of the IPv6 table that are installed in the kernel.
+    installed_ipv6: Option<Vec<String>>,
+    /// The addresses in each group, VPC and VPC subnet.
     members: BTreeMap<String, BTreeSet<Ipv4Addr>>,
     /// Security group rules by group id, then by table key.
     rules: BTreeMap<String, BTreeMap<String, Rule>>,
@@ -60,6 +66,10 @@ impl Firewall {
         Self {
             own,
             metadata_port,
+            has_ipv6: false,
+            boundaries: Boundaries::default(),
+            perimeter: Perimeter::default(),
+            installed_ipv6: None,
             members: BTreeMap::new(),
             rules: BTreeMap::new(),
             local: BTreeMap::new(),
@@ -75,7 +85,8 @@ impl Firewall {
     pub(super) fn apply(&mut self, changes: &[Change]) -> String {
         // For each element that is touched, whether it was there before.
         let mut touched: BTreeMap<(String, Ipv4Addr), bool> = BTreeMap::new();
-        let (mut are_rules_stale, mut are_hosts_stale) = (false, false);
+        let mut are_rules_stale = self.boundaries.apply(changes) | self.perimeter.apply(changes);
+        let mut are_hosts_stale = false;
         // Removals first: an address may pass from one task to another.
         let values = changes
             .iter()
@@ -139,7 +150,21 @@ impl Firewall {
         let translated = self.update_translations(changes);
         self.drains.apply(changes, !translated.is_empty());
         lines.extend(translated);
-        self.script(&lines)
+        self.script(&lines) + &self.update_ipv6()
+    }
+
+    /// The script that replaces the IPv6 table. It is empty if that table is current.
+    fn update_ipv6(&mut self) -> String {
+        let rules = self.perimeter.ipv6_rules();
+        if !self.has_ipv6 || self.installed_ipv6.as_ref() == Some(&rules) {
+            return String::new();
+        }
+        let mut lines = ["add", "delete", "add"]
+            .map(|verb| format!("{verb} table @T"))
+            .to_vec();
+        lines.extend(perimeter::fixed());
+        lines.extend(self.installed_ipv6.insert(rules).iter().cloned());
+        self.script_for("ip6", &lines)
     }
 
     fn update_translations(&mut self, changes: &[Change]) -> Vec<String> {
@@ -156,6 +181,7 @@ impl Firewall {
     /// The script that replaces the whole table, in one transaction.
     pub(super) fn replace(&mut self) -> String {
         self.installed = Default::default();
+        self.installed_ipv6 = None;
         let mut lines = vec!["add table @T".to_owned(), "delete table @T".to_owned()];
         lines.extend(self.fixed());
         lines.extend(translations::update(
@@ -165,7 +191,7 @@ impl Firewall {
         ));
         lines.extend(self.host_elements());
         lines.extend(self.update_rules());
-        self.script(&lines)
+        self.script(&lines) + &self.update_ipv6()
     }
 
     /// How many objects the kernel's table has if nobody changed it: itself, and its sets, chains and rules.
@@ -187,7 +213,14 @@ impl Firewall {
         // A subnet that the cluster does not know can have any id, also that of a group.
         let subnet = Some(&interface.subnet_id).filter(|id| id.starts_with("subnet-"));
         let replicas = replica_label(interface);
-        for label in interface.groups.iter().chain(subnet).chain(&replicas) {
+        let vpc = Some(&interface.vpc_id).filter(|id| !id.is_empty());
+        for label in interface
+            .groups
+            .iter()
+            .chain(subnet)
+            .chain(vpc)
+            .chain(&replicas)
+        {
             let members = self.members.entry(label.clone()).or_default();
             let was_there = if is_added {
                 !members.insert(address)
@@ -211,7 +244,11 @@ impl Firewall {
     }
 
     fn script(&self, lines: &[String]) -> String {
-        let table = format!("ip {}", table_name(self.own.subnet));
+        self.script_for("ip", lines)
+    }
+
+    fn script_for(&self, family: &str, lines: &[String]) -> String {
+        let table = format!("{family} {}", table_name(self.own.subnet));
         lines
             .iter()
             .map(|line| line.replacen("@T", &table, 1) + "\n")
@@ -237,6 +274,8 @@ impl Firewall {
         ]
         .map(str::to_owned)
         .to_vec();
+        lines.extend(boundaries::CHAINS.map(|chain| format!("add chain @T {chain}")));
+        lines.extend(perimeter::fixed());
         let mut hook = |name: &str, definition: &str, rules: &[String]| {
             lines.push(format!("add chain @T {name} {{ type {definition}; }}"));
             lines.extend(
@@ -381,14 +420,18 @@ impl Firewall {
 
     /// Installs the rules that the local tasks need, and the sets that those name.
     fn update_rules(&mut self) -> Vec<String> {
-        let (labels, rules) = self.wanted();
+        let RuleSet {
+            labels,
+            lines: rules,
+        } = self.wanted();
         if rules == self.installed.1 {
             return Vec::new();
         }
-        let mut lines = vec![
-            "flush chain @T ingress".to_owned(),
-            "flush chain @T egress".to_owned(),
-        ];
+        let chains = ["ingress", "egress"]
+            .iter()
+            .chain(&boundaries::CHAINS)
+            .chain(&perimeter::CHAINS);
+        let mut lines = Vec::from_iter(chains.map(|chain| format!("flush chain @T {chain}")));
         for label in labels.difference(&self.installed.0) {
             lines.push(format!(
                 "add set @T {} {{ type ipv4_addr; }}",
@@ -411,7 +454,7 @@ impl Firewall {
         lines
     }
 
-    fn wanted(&self) -> (BTreeSet<String>, Vec<String>) {
+    fn wanted(&self) -> RuleSet {
         let mut by_group: BTreeMap<Option<&String>, BTreeSet<Ipv4Addr>> = BTreeMap::new();
         for (address, interface) in &self.local {
             for group in interface
@@ -423,7 +466,18 @@ impl Firewall {
                 by_group.entry(group).or_default().insert(*address);
             }
         }
-        let (mut labels, mut lines) = (BTreeSet::new(), Vec::new());
+        let rules_of =
+            |group: &String| self.rules.get(group).into_iter().flat_map(BTreeMap::values);
+        let networks = by_group
+            .iter()
+            .filter_map(|(group, tasks)| Some(((*group)?, tasks)))
+            .filter(|(group, _)| rules_of(group).any(joins_members))
+            .collect();
+        let RuleSet {
+            mut labels,
+            mut lines,
+        } = boundaries::rules(&self.boundaries, &self.local, &networks, self.own.range);
+        lines.extend(self.perimeter.rules(self.own.range));
         for (address, interface) in &self.local {
             if let Some(label) =
                 replica_label(interface).filter(|_| !interface.private_ports.is_empty())
@@ -435,45 +489,40 @@ impl Firewall {
         for (group, tasks) in &by_group {
             let tasks = list(tasks);
             let Some(group) = group else {
-                lines.extend([
-                    format!("add rule @T ingress ip daddr {tasks} accept"),
-                    format!("add rule @T egress ip saddr {tasks} accept"),
-                ]);
+                lines.extend(self.cluster().map(|peer| {
+                    format!("add rule @T ingress ip daddr {tasks} ip saddr {peer} accept")
+                }));
+                lines.push(format!("add rule @T egress ip saddr {tasks} accept"));
                 continue;
             };
-            for rule in self
-                .rules
-                .get(*group)
-                .into_iter()
-                .flat_map(BTreeMap::values)
-            {
+            for rule in rules_of(group) {
                 let (chain, own, other) = if rule.is_egress {
                     ("egress", "saddr", "daddr")
                 } else {
                     ("ingress", "daddr", "saddr")
                 };
                 labels.extend(rule.labels.iter().cloned());
-                lines.extend(self.peers(rule).map(|peer| {
-                    format!(
-                        "add rule @T {chain} ip {own} {tasks} ip {other} {peer}{} accept",
-                        ports(rule)
-                    )
+                let ports = ports(rule, PortSide::Destination);
+                lines.extend(self.peers(rule).iter().map(|peer| {
+                    format!("add rule @T {chain} ip {own} {tasks} ip {other} {peer}{ports} accept")
                 }));
             }
         }
-        (labels, lines)
+        RuleSet { labels, lines }
     }
 
-    fn peers(&self, rule: &Rule) -> impl Iterator<Item = String> {
-        let cidr = real_range(rule, Some(self.own.range));
-        let sets = rule
-            .labels
-            .iter()
-            .map(|label| format!("@{}", set_name(label)));
-        cidr.map(|cidr| cidr.to_string())
-            .into_iter()
-            .chain(sets)
-            .chain(rule.includes_instances.then(|| "@gateways".to_owned()))
+    /// The addresses of the cluster's tasks and machines.
+    fn cluster(&self) -> [String; 2] {
+        [self.own.range.to_string(), "@hosts".to_owned()]
+    }
+
+    /// A task has no public address, so a rule that admits every address admits only the cluster. A computer that routes to the
+    /// task network needs a rule for its own range.
+    fn peers(&self, rule: &Rule) -> Vec<String> {
+        if !rule.is_egress && rule.cidr.is_some_and(|cidr| cidr.prefix == 0) {
+            return self.cluster().to_vec();
+        }
+        peers(rule, self.own.range).collect()
     }
 }
 
@@ -498,38 +547,6 @@ fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
         Some(value) => map.insert(key, value),
         None => map.remove(&key),
     };
-}
-
-fn ports(rule: &Rule) -> String {
-    let detail = match (rule.protocol, rule.from, rule.to) {
-        (Some(TCP | UDP), Some(from), Some(to)) if from < to => format!(" th dport {from}-{to}"),
-        (Some(TCP | UDP), Some(port), _) => format!(" th dport {port}"),
-        (Some(ICMP), Some(kind), Some(code)) => format!(" icmp type {kind} icmp code {code}"),
-        (Some(ICMP), Some(kind), None) => format!(" icmp type {kind}"),
-        _ => String::new(),
-    };
-    rule.protocol
-        .map(|number| format!(" meta l4proto {number}{detail}"))
-        .unwrap_or_default()
-}
-
-/// The name of the nftables set for `label`, sanitized to letters, digits and `_`.
-fn set_name(label: &str) -> String {
-    format!(
-        "members_{}",
-        label.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
-    )
-}
-
-fn list(addresses: &BTreeSet<Ipv4Addr>) -> String {
-    format!(
-        "{{ {} }}",
-        addresses
-            .iter()
-            .map(Ipv4Addr::to_string)
-            .collect::<Vec<_>>()
-            .join(", ")
-    )
 }
 
 fn elements(name: &str, addresses: &BTreeSet<Ipv4Addr>) -> Option<String> {

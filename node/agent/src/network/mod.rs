@@ -4,6 +4,7 @@
 //! Traffic does not depend on the agent. While the agent is down, the kernel still forwards and filters, and the data plane still
 //! serves DNS.
 
+mod boundaries;
 mod conntrack;
 pub(crate) mod dataplane;
 pub(crate) mod docker_dns;
@@ -11,12 +12,15 @@ mod drains;
 mod firewall;
 #[cfg(test)]
 mod firewall_tests;
+mod guard;
 mod links;
+mod matches;
 mod member;
 mod names;
 pub(crate) mod namespace;
 pub(crate) mod netfilter;
 mod netlink;
+mod perimeter;
 pub(crate) mod probe;
 mod proxy_only;
 mod resets;
@@ -32,6 +36,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use ipnet::Ipv4Net;
 use quorate_dataplane::{Change, JournalWriter, OwnNetwork, Table, gateway};
 use quorate_proto::agent::table_entry::Value;
@@ -57,6 +62,8 @@ use crate::runtime::{Docker, TaskId};
 /// The outer IP, UDP and vxlan headers, and the inner Ethernet header.
 const VXLAN_OVERHEAD: u32 = 50;
 const REPAIR_EVERY: Duration = Duration::from_secs(5);
+/// The delay between the deletion of an nftables table and the repair. It also limits the rate of repairs that keep failing.
+const RELOAD_SETTLES: Duration = Duration::from_millis(200);
 /// How often the connections to a draining task of a stable address are counted.
 const REVIEW_EVERY: Duration = Duration::from_millis(500);
 /// One in this many repairs replaces the whole nftables table, which also restores deleted set elements.
@@ -176,6 +183,9 @@ impl TaskNetwork {
 
     async fn reconcile(&self) -> ! {
         let (mut repair_at, mut repairs) = (Instant::now(), 0_u32);
+        let deletions = guard::Deletions::watch()
+            .inspect_err(|error| warn!(%error, "cannot watch for reloads of the firewall"))
+            .ok();
         loop {
             let is_due = Instant::now() >= repair_at;
             let updates = self.dataplane.take_updates();
@@ -221,6 +231,9 @@ impl TaskNetwork {
                 () = self.dataplane.inbox_changed.notified() => {}
                 () = route_changed.notified() => {}
                 () = sleep_until(repair_at) => {}
+                Some(()) = OptionFuture::from(deletions.as_ref().map(guard::Deletions::next)) => {
+                    repair_at = repair_at.min(Instant::now() + RELOAD_SETTLES);
+                }
                 () = tokio::time::sleep(REVIEW_EVERY), if is_draining => {}
             }
         }
@@ -330,7 +343,12 @@ impl TaskNetwork {
             .key
             .clone()
             .map(|key| Tunnel::new(key, self.config.metered));
-        Subnet::claim(own, table, self.mtu(), self.metadata_port, tunnel)
+        let guard = guard::Guard::new(
+            own.subnet,
+            self.config.dynamic_ports.unwrap_or_default(),
+            netfilter::has_ipv6(),
+        );
+        Subnet::claim(own, table, self.mtu(), self.metadata_port, tunnel, guard)
     }
 
     /// Gives up the claim on the subnet, so that [`remove`] takes the subnet down.
@@ -464,15 +482,20 @@ fn overhead(own: OwnNetwork) -> u32 {
 pub(crate) async fn encryption_problem(config: &Config) -> Option<&'static str> {
     if config.runtime == RuntimeChoice::Process || config.task_network == TaskNetworkChoice::Off {
         Some(
-            "the cluster encrypts its task network, which this machine's settings do not join. Its tasks will get no traffic from load balancers or DNS names",
+            "the cluster encrypts its task network, which this machine's settings do not join. Its tasks will get no traffic from load balancers or DNS names\n  fix: on a trusted LAN, run: quorate network configure --no-encrypt",
         )
     } else if wireguard::is_supported().await {
         None
     } else {
         Some(
-            "the cluster encrypts its task network, and this machine has no WireGuard. Its tasks will get no addresses, and no traffic from load balancers or DNS names\n  fix: use Linux 5.6 or newer, or install wireguard-go. Then restart the agent",
+            "the cluster encrypts its task network, and this machine has no WireGuard. Its tasks will get no addresses, and no traffic from load balancers or DNS names\n  fix: use Linux 5.6 or newer, or install wireguard-go. Then restart the agent. Or, on a trusted LAN, run: quorate network configure --no-encrypt",
         )
     }
+}
+
+/// Whether this machine can run WireGuard, in its kernel or with wireguard-go.
+pub async fn has_wireguard() -> bool {
+    wireguard::is_supported().await
 }
 
 /// The endpoint table that the agent of this data directory received last.

@@ -23,8 +23,8 @@ pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> io::R
     finish(program, spawn(program, arguments)?, input).await
 }
 
-/// Starts a program in the network namespace of the calling thread.
-pub(crate) fn spawn(program: &str, arguments: &[&str]) -> io::Result<Child> {
+/// A command with piped streams, whose process is killed when it is dropped.
+pub(super) fn command(program: &str, arguments: &[&str]) -> Command {
     let path = format!(
         "{}:/usr/sbin:/sbin",
         std::env::var("PATH").unwrap_or_default()
@@ -38,6 +38,11 @@ pub(crate) fn spawn(program: &str, arguments: &[&str]) -> io::Result<Child> {
         .stderr(Stdio::piped())
         .kill_on_drop(true);
     command
+}
+
+/// Starts a program in the network namespace of the calling thread.
+pub(crate) fn spawn(program: &str, arguments: &[&str]) -> io::Result<Child> {
+    command(program, arguments)
         .spawn()
         .map_err(|error| io::Error::new(error.kind(), format!("{program} cannot be run: {error}")))
 }
@@ -126,12 +131,23 @@ pub(super) async fn object_count(subnet: Ipv4Net) -> io::Result<usize> {
     .count())
 }
 
+/// Whether an IPv4 table with this name exists.
+pub(super) async fn has_table(name: &str) -> io::Result<bool> {
+    let tables = list("nft", &["list", "tables", "ip"]).await?;
+    Ok(tables.lines().any(|line| line.ends_with(name)))
+}
+
+/// Whether the kernel has IPv6.
+pub(super) fn has_ipv6() -> bool {
+    std::path::Path::new("/proc/net/if_inet6").exists()
+}
+
 pub(super) async fn delete_table(subnet: Ipv4Net) -> io::Result<()> {
-    apply(&format!(
-        "add table ip {0}\ndelete table ip {0}\n",
-        table_name(subnet)
-    ))
-    .await
+    let name = table_name(subnet);
+    let families = std::iter::once("ip").chain(has_ipv6().then_some("ip6"));
+    let lines =
+        families.map(|family| format!("add table {family} {name}\ndelete table {family} {name}\n"));
+    apply(&String::from_iter(lines)).await
 }
 
 /// Adds or removes the exceptions. An engine that does not use iptables has no such chain, and needs none.

@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use super::conntrack::Conntrack;
 use super::dataplane::Dataplane;
 use super::firewall::Firewall;
+use super::guard::Guard;
 use super::links::{self, Links, Overlay};
 use super::names::{subnets_in, table_name};
 use super::netlink::Netlink;
@@ -26,6 +27,7 @@ pub(super) struct Subnet {
     pub(super) firewall: Firewall,
     /// The kernel has the rules that `firewall` describes.
     pub(super) is_filtering: bool,
+    guard: Guard,
     mtu: u32,
     /// Set while the machine exchanges traffic over WireGuard.
     pub(super) tunnel: Option<Tunnel>,
@@ -48,16 +50,19 @@ impl Subnet {
         mtu: u32,
         metadata_port: u16,
         tunnel: Option<Tunnel>,
+        guard: Guard,
     ) -> io::Result<Self> {
         let claim =
             UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(table_name(own.subnet))?);
         let claim = claim.map_err(|_| io::Error::other(format!("another agent on this machine uses {}; give its cluster another task-network-range", own.subnet)))?;
         let mut firewall = Firewall::new(own, metadata_port);
+        firewall.has_ipv6 = netfilter::has_ipv6();
         firewall.apply(&table.as_changes());
         Ok(Self {
             own,
             firewall,
             is_filtering: false,
+            guard,
             mtu,
             tunnel: tunnel.filter(|_| own.is_encrypted && !own.host.is_loopback()),
             _claim: claim,
@@ -172,6 +177,7 @@ impl Subnet {
             warn!("something else changed the firewall rules of the task network; restoring them");
             self.replace_rules().await?;
         }
+        self.guard.ensure().await?;
         if is_thorough {
             self.remove_abandoned(netlink).await?;
         }

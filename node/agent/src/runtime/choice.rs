@@ -6,30 +6,13 @@ use super::docker::Docker;
 use super::{Runtime, RuntimeError};
 use crate::config::{AgentError, Config, RuntimeChoice};
 
-/// The runtime an agent would use here.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Detected {
-    /// Docker or Process, never Auto.
-    pub choice: RuntimeChoice,
-    /// A human-readable reason for the choice.
-    pub why: String,
-}
-
-/// Finds which runtime `config` leads to on this machine, and why. Fails if it asks for Docker and no engine answers.
-pub async fn detect(config: &Config) -> Result<Detected, AgentError> {
-    match select(config).await? {
-        Selected::Docker(docker) => {
-            let why = format!("Docker engine {} answers", docker.version().1);
-            Ok(Detected {
-                choice: RuntimeChoice::Docker,
-                why,
-            })
-        }
-        Selected::Process { why } => Ok(Detected {
-            choice: RuntimeChoice::Process,
-            why,
-        }),
-    }
+/// The version of the Docker engine. Fails if no engine answers.
+pub async fn engine_version(config: &Config) -> Result<String, AgentError> {
+    Ok(Docker::connect(config)
+        .await
+        .map_err(docker_failed)?
+        .version()
+        .1)
 }
 
 /// What `doctor` and `join` report of a Docker engine that answers.
@@ -103,28 +86,17 @@ fn docker_failed(source: RuntimeError) -> AgentError {
 /// The selected runtime. For Docker, it holds the open connection.
 pub(crate) enum Selected {
     Docker(Box<Docker>),
-    Process { why: String },
+    Process,
 }
 
 /// Selects the runtime that `config` asks for, and connects to Docker if needed.
 pub(crate) async fn select(config: &Config) -> Result<Selected, AgentError> {
     match config.runtime {
-        RuntimeChoice::Process => Ok(Selected::Process {
-            why: "selected by the runtime setting".to_owned(),
-        }),
-        RuntimeChoice::Docker => match Docker::connect(config).await {
-            Ok(docker) => Ok(Selected::Docker(Box::new(docker))),
-            Err(source) => Err(AgentError::Runtime {
-                runtime: "docker",
-                source,
-            }),
-        },
-        RuntimeChoice::Auto => Ok(match Docker::connect(config).await {
-            Ok(docker) => Selected::Docker(Box::new(docker)),
-            Err(error) => Selected::Process {
-                why: format!("Docker is not available: {error}"),
-            },
-        }),
+        RuntimeChoice::Process => Ok(Selected::Process),
+        RuntimeChoice::Docker | RuntimeChoice::Auto => {
+            let docker = Docker::connect(config).await.map_err(docker_failed)?;
+            Ok(Selected::Docker(Box::new(docker)))
+        }
     }
 }
 

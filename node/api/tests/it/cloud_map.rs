@@ -64,6 +64,7 @@ fn a_task_is_discovered_from_when_it_is_healthy_until_it_is_told_to_stop() {
             json!({"registryArn": service["Arn"], "containerName": "app", "containerPort": 80}),
         );
         if mode == "awsvpc" {
+            api.copy_ids();
             create["networkConfiguration"] = within(&json!("subnet-1"), &[]);
         }
         let arn = api.ok("CreateService", create)["service"]["serviceArn"].take();

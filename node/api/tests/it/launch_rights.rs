@@ -285,6 +285,7 @@ fn a_guest_that_could_reach_the_host_cluster_needs_rights_in_it() {
         (revision(awsvpc(), json!({})), "no task network"),
         (revision(awsvpc(), json!({"portMappings": []})), ""),
     ];
+    api.copy_ids();
     let callers = [
         api.sign_in_as("team", "cluster", Some("a")),
         api.sign_in_as("all", "deployer", None),

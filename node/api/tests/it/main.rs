@@ -35,11 +35,14 @@ mod instances;
 mod isolation;
 mod key_expiry;
 mod key_file;
+mod kms;
+mod labels;
 mod launch;
 mod launch_rights;
 mod local_node;
 mod logs;
 mod members;
+mod migration;
 mod network;
 mod notifications;
 mod other_services;
@@ -72,6 +75,7 @@ mod tasks;
 mod unreadable;
 mod volumes;
 mod vpcs;
+mod without_effect;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,6 +129,11 @@ pub(crate) struct TestApi {
 impl TestApi {
     /// Creates a control plane with the default cluster.
     pub(crate) fn new() -> Self {
+        Self::at_version(StateVersion::NEWEST)
+    }
+
+    /// Like `new`, in a state of an earlier version.
+    pub(crate) fn at_version(version: StateVersion) -> Self {
         let mut api = Self {
             state: State::default(),
             arn_scope: ArnScope {
@@ -157,7 +166,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::NEWEST,
+            to: version,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {

@@ -22,13 +22,23 @@ fn with_older_agent() -> TestApi {
     let fargate = json!({"cluster": "default", "capacityProviders": ["FARGATE"], "defaultCapacityProviderStrategy": []});
     api.ok("PutClusterCapacityProviders", fargate);
     api.register(&own());
+    api.copy_ids();
     api
 }
 
+/// The agent is not on the task network, and its operator has allowed `awsvpc` tasks nevertheless.
 fn with_agent() -> TestApi {
     let mut api = with_older_agent();
-    let able = json!({"name": "ecs.capability.task-eni", "targetId": INSTANCE});
-    api.ok("PutAttributes", json!({ "attributes": [able] }));
+    let attributes = [
+        "ecs.capability.task-eni",
+        quorate_resources::sites::UNFILTERED_ATTRIBUTE,
+    ];
+    let instance = NewInstance {
+        attributes: attributes.map(|name| (name.into(), String::new())).into(),
+        ..quorate_core::samples::instance(1)
+    };
+    api.apply(Command::RegisterInstance(Box::new(instance)))
+        .unwrap();
     api
 }
 

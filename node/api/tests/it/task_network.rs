@@ -37,7 +37,7 @@ impl TestApi {
             .collect()
     }
 
-    fn run_in(&mut self, subnet: &Value, groups: &[&Value], count: u32) -> Value {
+    pub(super) fn run_in(&mut self, subnet: &Value, groups: &[&Value], count: u32) -> Value {
         self.ok("RunTask", json!({"taskDefinition": "own", "count": count, "networkConfiguration": within(subnet, groups)}))
     }
 }
@@ -166,22 +166,34 @@ fn a_subnet_stays_with_its_instance_until_that_is_deregistered() {
 }
 
 #[test]
-fn unknown_ids_keep_published_ports_and_are_reported() {
+fn unknown_ids_are_refused_with_the_command_that_creates_them() {
     let (mut api, ..) = with_vpc();
     api.host(1, true);
-    let task = api.run_in(&json!("subnet-1"), &[&json!("sg-1")], 1)["tasks"][0].take();
+    let run = json!({"taskDefinition": "own", "networkConfiguration": within(&json!("subnet-1"), &[&json!("sg-1")])});
+    let (kind, why) = api.refused("RunTask", run.clone());
+    assert_eq!(kind, Refused::InvalidParameter);
+    assert!(
+        why.contains("InvalidSubnetID.NotFound")
+            && why.contains("quorate network create subnet-1 sg-1"),
+        "{why}"
+    );
+    api.copy_ids();
+    let task = api.ok("RunTask", run)["tasks"][0].take();
     assert_eq!(
         (address(&task), publishes(&task)),
-        (&json!("10.9.0.2"), true)
+        (&json!("10.9.0.2"), false)
     );
-    assert_eq!(
-        task["attributes"],
-        json!([{"name": "quorate.security-group.not-enforced", "value": "sg-1"}])
-    );
-    assert_eq!(
-        api.own_ok("DescribeNetwork", json!({}))["unenforcedSecurityGroups"][0]["reason"],
-        "the group is unknown"
-    );
+    assert!(api.entries().iter().any(|entry| matches!(entry, Entry::Interface { groups, vpc, .. } if *groups == ["sg-1"] && vpc == "vpc-1")));
+    assert!(!api.entries().iter().any(
+        |entry| matches!(entry, Entry::Rule(rule) if rule.group == "sg-1" && !rule.is_egress)
+    ));
+    for id in ["subnet-1", "subnet-A", "eni-1", "sg-"] {
+        assert!(
+            api.own("CreateNetworkResource", json!({"id": id, "vpcId": "vpc-1"}))
+                .is_err(),
+            "{id}"
+        );
+    }
 }
 
 #[test]
@@ -197,19 +209,11 @@ fn a_task_whose_default_group_cannot_be_read_gets_one_without_rules() {
 }
 
 #[test]
-fn a_group_is_not_enforced_only_in_a_cluster_that_never_had_the_network() {
+fn a_task_runs_only_where_its_groups_are_enforced() {
     let (mut api, vpc, subnet) = with_vpc();
     let group = api.group(&vpc, "a");
     api.host(1, false);
-    let task = api.run_in(&subnet, &[&group], 1)["tasks"][0].take();
-    assert_eq!(
-        (
-            address(&task),
-            publishes(&task),
-            &task["attributes"][0]["value"]
-        ),
-        (&Value::Null, true, &group)
-    );
+    assert_eq!(api.run_in(&subnet, &[&group], 1)["tasks"], json!([]));
     api.host(2, true);
     api.host(2, false);
     let answer = api.run_in(&subnet, &[&group], 1);
@@ -225,10 +229,13 @@ fn a_deleted_group_is_refused_and_keeps_the_tasks_of_a_service_closed() {
     let group = api.group(&vpc, "a");
     api.host(1, true);
     let run = |subnet: &Value| json!({"taskDefinition": "own", "networkConfiguration": within(subnet, &[&group])});
+    let why = api.refused("RunTask", run(&json!("subnet-1"))).1;
     assert!(
-        api.refused("RunTask", run(&json!("subnet-1")))
-            .1
-            .contains("Name a subnet of that VPC")
+        why.contains(&format!(
+            "quorate network create subnet-1 --vpc {}",
+            text(&vpc)
+        )),
+        "{why}"
     );
     api.ok("CreateService", json!({"serviceName": "web", "taskDefinition": "own", "desiredCount": 1, "networkConfiguration": within(&subnet, &[&group])}));
     api.ec2("DeleteSecurityGroup", json!({"GroupId": group}));

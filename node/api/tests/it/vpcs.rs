@@ -23,6 +23,14 @@ impl TestApi {
         self.ec2("CreateVpc", json!({"CidrBlock": "10.20.0.0/16"}))["Vpc"]["VpcId"].take()
     }
 
+    /// Creates the subnets `subnet-1` and `subnet-2` and the group `sg-1`, in the VPC `vpc-1`.
+    pub(super) fn copy_ids(&mut self) {
+        self.own_ok("CreateNetworkResource", json!({"id": "vpc-1"}));
+        for id in ["subnet-1", "subnet-2", "sg-1"] {
+            self.own_ok("CreateNetworkResource", json!({"id": id, "vpcId": "vpc-1"}));
+        }
+    }
+
     pub(super) fn subnet(&mut self, vpc: &Value, cidr: &str) -> Value {
         self.ec2("CreateSubnet", json!({"VpcId": vpc, "CidrBlock": cidr}))["Subnet"]["SubnetId"]
             .take()

@@ -101,6 +101,9 @@ pub struct SessionScope {
     /// Managed policies that restrict the session.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub policy_arns: Vec<String>,
+    /// The sign-in, at the console or with `quorate login`, whose end also ends the session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sign_in: Option<String>,
     /// When the session started. Tokens of earlier releases lack this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issued_at: Option<Millis>,

@@ -80,7 +80,9 @@ fn is_busy(state: &State, instance: &Instance) -> bool {
             .and_then(|key| state.service(&key))
             .is_some_and(|one| one.spec.scheduling == Scheduling::Daemon)
     };
-    instance.has_volume_data() || !state.live_tasks_on(&instance.id).all(is_daemon)
+    instance.has_volume_data()
+        || state.is_data_home(instance)
+        || !state.live_tasks_on(&instance.id).all(is_daemon)
 }
 
 fn demand(state: &State, task: &WaitingTask) -> Demand {

@@ -1,6 +1,7 @@
 //! Turns the due timer of a schedule or a rule into runs.
 
 use quorate_bugs::{Bug, is_seeded};
+use quorate_core::restoration::Restoration;
 use quorate_services::Context;
 use quorate_services::automation::runs::{Run, RunHistory, Status};
 use quorate_services::automation::target::{Invocation, MissedPolicy};
@@ -79,7 +80,9 @@ fn occur(
         let run = history.add(cx.now, due.last, invocation.clone(), &mut step.changes);
         step.changes.put(&run);
     }
-    let skips = due.is_late && invocation.policies().missed == MissedPolicy::Skip;
+    // The original cluster may have run an occurrence that lies between the backup and the restore.
+    let may_have_run = Restoration::of(cx.state).is_some_and(|it| due.last <= it.at);
+    let skips = may_have_run || due.is_late && invocation.policies().missed == MissedPolicy::Skip;
     let missed = due.count - usize::from(!skips);
     if missed > 0 {
         let mut run = history.add(cx.now, due.first, invocation.clone(), &mut step.changes);

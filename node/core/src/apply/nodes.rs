@@ -49,6 +49,9 @@ impl Applier<'_> {
                 return Err(Outdated { node, knows, needs }.into());
             }
         }
+        if let Some(marker) = crate::migrate::begin(self.state, needs) {
+            self.state.table.transact(&marker)?;
+        }
         let was_resilient = self.is_resilient();
         self.state.version = self.state.version.max(needs);
         if self.is_resilient() && !was_resilient {

@@ -370,6 +370,12 @@ impl Applier<'_> {
         );
         self.note_end(task);
         self.end_hook(task);
+        if let Some(home) = self.state.record_data_home(task) {
+            self.state
+                .table
+                .transact(&home)
+                .expect("the transaction expects nothing and refers to no row");
+        }
         task.last = TaskStatus::Stopped;
         task.lost_at = None;
         task.version += 1;

@@ -1,7 +1,9 @@
 //! Builds the load balancing entries of the endpoint table: targets, ingress instances and Service Connect clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+
+use quorate_resources::elbv2::Listener;
 
 use super::rows::{self, RegisteredTarget};
 use super::{ProxyRole, STABLE_ADDRESS_CAPABILITY, TargetHealth, TaskTarget};
@@ -102,18 +104,76 @@ pub struct ConnectClient {
     pub instance: InstanceId,
 }
 
-pub(crate) fn ingress(instance: &Instance) -> Option<Entry> {
+/// The ingress instances that serve a listener with some certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyHolders {
+    /// A listener uses the certificate on every ingress instance.
+    All,
+    /// The certificate is unused, or each of its listeners is bound to the address of one of these instances.
+    Only(BTreeSet<InstanceId>),
+}
+
+impl KeyHolders {
+    fn of(state: &State, certificate: &Row) -> Self {
+        let mut holders = BTreeSet::new();
+        for row in state
+            .table()
+            .referrers_of_kind(&certificate.key, rows::LISTENER)
+        {
+            let Some(bound) = row
+                .read::<Listener>()
+                .and_then(|it| it.bind_address)
+                .filter(|it| !it.is_loopback())
+            else {
+                return Self::All;
+            };
+            let owners = Vec::from_iter(
+                state
+                    .instances()
+                    .filter(|it| {
+                        it.status != InstanceStatus::Inactive
+                            && addresses(it).contains(&Some(bound))
+                    })
+                    .map(|it| it.id),
+            );
+            // Any machine may have an address that no agent has reported.
+            if owners.is_empty() {
+                return Self::All;
+            }
+            holders.extend(owners);
+        }
+        Self::Only(holders)
+    }
+
+    /// Whether the instance gets the key, provided that it is an ingress instance.
+    #[must_use]
+    pub fn include(&self, instance: InstanceId) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(holders) => holders.contains(&instance),
+        }
+    }
+}
+
+/// The address at which clients reach the instance's listeners, if an attribute names one, and the address of its machine.
+pub(crate) fn addresses(instance: &Instance) -> [Option<Ipv4Addr>; 2] {
+    let for_clients = instance.attribute("quorate.ingress-address");
+    [
+        for_clients.and_then(|text| text.parse().ok()),
+        host_address(instance),
+    ]
+}
+
+pub(crate) fn ingress(state: &State, instance: &Instance) -> Option<Entry> {
+    // An instance that may no longer serve gets no keys, even before the leader has withdrawn its role.
     let proxy = instance
         .proxy
         .as_ref()
-        .filter(|proxy| proxy.role != ProxyRole::None)?;
+        .filter(|proxy| proxy.role != ProxyRole::None && state.may_serve_balancers(instance))?;
     let problems = &proxy.status.problems;
     Some(Entry::Ingress(IngressInstance {
         instance: instance.id,
-        address: instance
-            .attribute("quorate.ingress-address")
-            .and_then(|text| text.parse().ok())
-            .or_else(|| host_address(instance)),
+        address: addresses(instance).into_iter().flatten().next(),
         site: instance.site().to_owned(),
         is_checker: proxy.role == ProxyRole::Checker,
         is_available: instance.connected
@@ -163,7 +223,7 @@ pub(crate) fn of_row(state: &State, row: &Row) -> Option<Entry> {
         | rows::RECORD_SET => Some(Entry::Record(row.key.kind.clone(), row.value.body.clone())),
         rows::CERTIFICATE => Some(Entry::Certificate {
             row: Box::new(row.clone()),
-            is_used: state.table().referrer(&row.key).is_some(),
+            holders: KeyHolders::of(state, row),
         }),
         rows::TARGET => {
             let one = row

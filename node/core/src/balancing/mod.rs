@@ -12,13 +12,17 @@ mod traffic;
 use serde::{Deserialize, Serialize};
 
 pub use connect::{Alias, AliasSpec, AppProtocol, Connect};
-pub use entries::{ConnectClient, IngressInstance, Target};
+pub use entries::{ConnectClient, IngressInstance, KeyHolders, Target};
 pub use proxy::{Proxy, ProxyRole, ProxyStatus};
 pub use target::{CheckFailure, Drain, TargetHealth, TargetSpec, TaskTarget};
 pub use traffic::{Route, ShiftPlan, ShiftStep, Traffic, WHOLE};
 
 /// Marks an instance for ingress, unless its value is `false`.
 pub const INGRESS_ATTRIBUTE: &str = "quorate.ingress";
+/// The value of [`INGRESS_ATTRIBUTE`] with which an upgrade keeps an instance serving. It does not exclude unmarked instances.
+pub const INGRESS_KEPT: &str = "kept-by-upgrade";
+/// The attribute of an instance whose join token does not allow it to serve load balancers. The node sets it at registration.
+pub const INGRESS_DENIED_ATTRIBUTE: &str = "quorate.ingress.denied";
 /// The agent of an instance with this attribute can run the proxy.
 pub const PROXY_CAPABILITY: &str = "quorate.capability.proxy";
 /// The agent of an instance with this attribute translates stable addresses, and its proxy serves the stable addresses of

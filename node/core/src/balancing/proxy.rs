@@ -102,6 +102,18 @@ impl Instance {
 }
 
 impl State {
+    /// Whether the instance's join token, or an operator's mark, allows it to serve load balancers and to get their keys.
+    #[must_use]
+    pub fn may_serve_balancers(&self, instance: &Instance) -> bool {
+        !instance
+            .attributes
+            .contains_key(super::INGRESS_DENIED_ATTRIBUTE)
+            || instance
+                .custom_attributes
+                .contains_key(super::INGRESS_ATTRIBUTE)
+            || !self.is_migrated()
+    }
+
     /// The instances that serve load balancers.
     pub fn ingress_instances(&self) -> impl Iterator<Item = &Instance> {
         self.instances()

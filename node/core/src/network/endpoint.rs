@@ -202,9 +202,9 @@ pub(crate) fn host_address(instance: &Instance) -> Option<Ipv4Addr> {
 }
 
 /// The address at which other instances reach an instance's host ports. On the encrypted network that is its gateway, and an
-/// instance outside that network has no such address.
+/// instance outside that network has such an address only on loopback.
 pub(crate) fn host_port_address(state: &State, instance: &Instance) -> Option<Ipv4Addr> {
-    if state.encrypts_network() {
+    if state.encrypts_network() && !instance.is_on_loopback() {
         instance.network.as_ref().map(|it| it.gateway())
     } else {
         host_address(instance)

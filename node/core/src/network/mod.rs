@@ -1,6 +1,7 @@
 //! The task network: a subnet for each instance, an address for each `awsvpc` task, and the endpoint table that is derived from the state.
 
 mod endpoint;
+pub mod filters;
 mod interface;
 mod replicas;
 pub mod rows;
@@ -11,10 +12,11 @@ mod table;
 
 pub use endpoint::{Endpoint, EndpointPort, Registration, Registry};
 pub(crate) use endpoint::{host_address, host_port_address};
-pub use interface::{NetworkNeed, NetworkRequest, TaskNetwork};
+pub use filters::{Acl, AclEntry, Rule};
+pub use interface::{NetworkNeed, NetworkObstacle, NetworkRequest, TaskNetwork};
 pub use sites::WireGuardPeer;
 pub use subnet::{InstanceNetwork, NetworkOffer, NetworkSettings};
-pub use table::{EndpointTable, Entry, Host, Key, Name, Rule};
+pub use table::{EndpointTable, Entry, Host, Key, Name};
 
 /// The attribute in which an agent reports its machine's address.
 pub const ADDRESS_ATTRIBUTE: &str = "quorate.address";

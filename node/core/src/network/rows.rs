@@ -13,7 +13,7 @@ pub const VPC: &str = ec2::Vpc::KIND;
 pub const SUBNET: &str = Subnet::KIND;
 /// The kind of a security group.
 pub const GROUP: &str = SecurityGroup::KIND;
-/// Marks a deleted group. A service that still names it would otherwise start unfiltered tasks, as it does with an unknown group.
+/// Marks a deleted group, so that the migration from 0.3 does not take it for an id that was copied from AWS.
 pub const DELETED_GROUP: &str = "ec2:deleted-security-group";
 /// The kind of a security group's rule.
 pub const RULE: &str = ec2::SecurityGroupRule::KIND;
@@ -53,7 +53,8 @@ pub fn vpc_of_group(state: &State, id: &str) -> Option<String> {
 }
 
 /// The security group of a task that names no group: the default group of its first known subnet's VPC.
-pub(super) fn default_group(state: &State, subnets: &[String]) -> Option<String> {
+#[must_use]
+pub fn default_group(state: &State, subnets: &[String]) -> Option<String> {
     let table = state.table();
     let row = subnets
         .iter()
@@ -72,9 +73,30 @@ pub(super) fn default_group(state: &State, subnets: &[String]) -> Option<String>
     fallback
 }
 
+/// Whether a row exists, even if it cannot be read.
+#[must_use]
+pub fn exists(state: &State, kind: &str, id: &str) -> bool {
+    state.table().get(&RowKey::new(kind, id)).is_some()
+}
+
+/// The advice for a request that names unknown subnets or groups. `vpc` is the VPC of the request's known ids.
+#[must_use]
+pub fn creation_advice<'a>(unknown: impl Iterator<Item = &'a String>, vpc: Option<&str>) -> String {
+    let is_plain = |id: &&String| {
+        id.bytes()
+            .all(|it| it.is_ascii_alphanumeric() || it == b'-')
+    };
+    let ids = String::from_iter(unknown.filter(is_plain).map(|id| format!(" {id}")));
+    let flag = vpc.map(|id| format!(" --vpc {id}")).unwrap_or_default();
+    format!(
+        "To keep ids that you copied from AWS, an administrator runs: quorate network create{ids}{flag}"
+    )
+}
+
+/// Whether release 0.3 enforces the group.
 pub(super) fn is_enforced(state: &State, group: &str) -> bool {
     group == DENY_ALL_GROUP
         || [GROUP, DELETED_GROUP]
             .iter()
-            .any(|kind| state.table().get(&RowKey::new(kind, group)).is_some())
+            .any(|kind| exists(state, kind, group))
 }

@@ -31,7 +31,7 @@ impl State {
             .map_or_else(NetworkConfiguration::default, |row| {
                 row.read().unwrap_or(NetworkConfiguration {
                     is_encrypted: true,
-                    public_addresses: Vec::new(),
+                    ..NetworkConfiguration::default()
                 })
             })
     }
@@ -40,6 +40,19 @@ impl State {
     #[must_use]
     pub fn encrypts_network(&self) -> bool {
         self.network_configuration().is_encrypted
+    }
+
+    /// The only outside ranges that tasks may reach, if this cluster is a drill that does not allow every address.
+    #[must_use]
+    pub fn confinement(&self) -> Option<Vec<ipnet::Ipv4Net>> {
+        if self.mode() != crate::restoration::Mode::Drill {
+            return None;
+        }
+        let allowed = self.network_configuration().drill_destinations;
+        allowed
+            .iter()
+            .all(|range| range.prefix_len() > 0)
+            .then_some(allowed)
     }
 
     /// The addresses that agents connect to: the public addresses, and then the peer address of each node.
@@ -60,6 +73,14 @@ impl Instance {
     #[must_use]
     pub fn site(&self) -> &str {
         self.attribute(SITE_ATTRIBUTE).unwrap_or_default()
+    }
+
+    /// Whether its address is a loopback address, so that no traffic to it crosses a network.
+    #[must_use]
+    pub fn is_on_loopback(&self) -> bool {
+        self.attribute(super::ADDRESS_ATTRIBUTE)
+            .and_then(|text| text.parse().ok())
+            .is_some_and(|address: std::net::Ipv4Addr| address.is_loopback())
     }
 
     /// Its agent's public WireGuard key. PutAttributes cannot override it.

@@ -9,17 +9,18 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::Ipv4Net;
 use quorate_resources::cloudmap::{self, Namespace};
-use quorate_resources::ec2::{Peer, PrefixList, SecurityGroupRule, Subnet, Vpc};
+use quorate_resources::ec2::{NetworkAcl, Peering, PrefixList};
 use quorate_resources::{NetworkCheck, Resource as _};
 
 use super::endpoint::{Endpoint, host_address};
+use super::filters::{self, Acl, Rule, listed_rules, rule};
 use super::{NetworkOffer, WireGuardPeer, replicas, rows};
 use crate::balancing::{self, Alias, ConnectClient, IngressInstance, Target, entries};
 use crate::documents::Document;
 use crate::ids::{InstanceId, ServiceKey, TaskId};
-use crate::state::{Instance, Service, ServiceStatus, State, Task, service_host};
+use crate::state::{HostPort, Instance, Service, ServiceStatus, State, Task, service_host};
 use crate::table::{Row, RowKey};
 
 /// Seconds for which clients may cache `SERVICE.CLUSTER.internal`. The server is on their own machine.
@@ -60,6 +61,10 @@ pub enum Key {
     Replica(TaskId),
     /// See [`Entry::CheckedEndpoint`].
     CheckedEndpoint(TaskId),
+    /// See [`Entry::GuardedPorts`].
+    GuardedPorts(TaskId),
+    /// See [`Entry::Perimeter`].
+    Perimeter,
 }
 
 impl fmt::Display for Key {
@@ -77,6 +82,8 @@ impl fmt::Display for Key {
             Self::ReplicaName(id) => write!(f, "replica-name/{id}"),
             Self::Replica(id) => write!(f, "replica/{id}"),
             Self::CheckedEndpoint(id) => write!(f, "checked/{id}"),
+            Self::GuardedPorts(id) => write!(f, "guarded/{id}"),
+            Self::Perimeter => f.write_str("perimeter"),
             Self::Drain => f.write_str("drain"),
             Self::ListedRule(id, cidr) => write!(f, "{id}/{cidr}"),
         }
@@ -96,6 +103,8 @@ pub enum Entry {
         address: Ipv4Addr,
         /// The id of its VPC subnet.
         subnet: String,
+        /// The id of that subnet's VPC. Empty while VPCs are not separated.
+        vpc: String,
         /// Its enforced security groups.
         groups: Vec<String>,
         /// Its stateful service, if it is a replica.
@@ -120,6 +129,19 @@ pub enum Entry {
     Zone(String),
     /// A rule of a security group.
     Rule(Rule),
+    /// A network ACL that denies some traffic.
+    Acl(Acl),
+    /// The ids of two VPCs whose tasks may reach each other.
+    Peering(String, String),
+    /// An instance, and the host ports of one of its tasks that only the cluster may connect to.
+    GuardedPorts(InstanceId, Vec<HostPort>),
+    /// The exceptions at the edge of the cluster.
+    Perimeter {
+        /// The outside ranges that may connect to guarded ports.
+        outside_proxies: Vec<Ipv4Net>,
+        /// See [`State::confinement`].
+        confinement: Option<Vec<Ipv4Net>>,
+    },
     /// The newest round of `quorate network check`.
     CheckRound(u64),
     /// A balancer, listener, rule, target group, hosted zone or record set: the row's kind and body.
@@ -128,8 +150,8 @@ pub enum Entry {
     Certificate {
         /// As ACM stored it.
         row: Box<Row>,
-        /// Whether a listener refers to it.
-        is_used: bool,
+        /// The instances that get the key, if they serve load balancers.
+        holders: entries::KeyHolders,
     },
     /// An instance that serves load balancers.
     Ingress(IngressInstance),
@@ -193,27 +215,6 @@ impl Name {
     }
 }
 
-/// A rule of a security group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rule {
-    /// The group's id.
-    pub group: String,
-    /// It is for connections that the group's tasks open.
-    pub is_egress: bool,
-    /// The IP protocol's number; absent for all.
-    pub protocol: Option<u8>,
-    /// The first port, or ICMP's type; absent for all.
-    pub from: Option<u16>,
-    /// The last port, or ICMP's code; absent for all.
-    pub to: Option<u16>,
-    /// Peers by their real address.
-    pub cidr: Option<Ipv4Net>,
-    /// Peers by the id of their security group or VPC subnet.
-    pub labels: Vec<String>,
-    /// The range covers the whole VPC, which the instances count as part of.
-    pub includes_instances: bool,
-}
-
 /// The entries that instances need to route, filter and resolve traffic. Cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EndpointTable(OrdMap<Key, Arc<Entry>>);
@@ -230,8 +231,10 @@ impl EndpointTable {
     /// Updates this table, which was derived from `before`, so that it matches `after`.
     pub fn follow(&mut self, before: &State, after: &State) {
         let is_encrypted = after.encrypts_network();
-        let is_switched = before.encrypts_network() != is_encrypted;
+        let is_switched = before.encrypts_network() != is_encrypted
+            || before.is_migrated() != after.is_migrated();
         let mut are_addresses_changed = false;
+        let mut are_key_holders_stale = false;
         let all = is_switched
             .then(|| after.instances.iter())
             .into_iter()
@@ -239,7 +242,11 @@ impl EndpointTable {
             .map(|(id, one)| (id, Some(&**one), Some(&**one)));
         for (id, old, new) in changes(&before.instances, &after.instances).chain(all) {
             self.set(Key::Host(*id), new.and_then(|it| host(it, is_encrypted)));
-            self.set(Key::Ingress(*id), new.and_then(entries::ingress));
+            self.set(
+                Key::Ingress(*id),
+                new.and_then(|it| entries::ingress(after, it)),
+            );
+            are_key_holders_stale |= old.map(entries::addresses) != new.map(entries::addresses);
             if is_switched || old.is_some() && old.map(location) != new.map(location) {
                 are_addresses_changed = true;
                 after
@@ -268,14 +275,28 @@ impl EndpointTable {
         // The kinds of rows whose entries depend on something that changed.
         let mut stale =
             BTreeSet::from_iter(are_addresses_changed.then_some(balancing::rows::TARGET));
+        stale.extend(are_key_holders_stale.then_some(balancing::rows::CERTIFICATE));
+        stale.extend(is_switched.then_some(rows::SUBNET));
+        self.follow_rows(before, after, stale);
+    }
+
+    /// Updates the entries of the rows that changed, and of all rows of the `stale` kinds.
+    fn follow_rows(&mut self, before: &State, after: &State, mut stale: BTreeSet<&'static str>) {
+        let mut is_any_changed = false;
         for (key, old, new) in changes(&before.table.rows, &after.table.rows) {
+            is_any_changed = true;
             stale.extend(match key.kind.as_str() {
-                rows::SUBNET if old.is_some() != new.is_some() => Some(rows::RULE),
-                PrefixList::KIND => Some(rows::RULE),
-                balancing::rows::LISTENER => Some(balancing::rows::CERTIFICATE),
-                _ => None,
+                rows::SUBNET if old.is_some() != new.is_some() => &[rows::RULE, rows::SUBNET][..],
+                Peering::KIND => &[rows::RULE, rows::SUBNET],
+                PrefixList::KIND => &[rows::RULE],
+                NetworkAcl::KIND => &[rows::SUBNET],
+                balancing::rows::LISTENER => &[balancing::rows::CERTIFICATE],
+                _ => &[],
             });
             self.set_row(after, key, new);
+        }
+        if is_any_changed {
+            self.set(Key::Perimeter, perimeter(after));
         }
         for row in stale
             .into_iter()
@@ -358,6 +379,10 @@ impl EndpointTable {
 
     fn set_task(&mut self, state: &State, id: TaskId, task: Option<&Task>) {
         self.set(Key::Interface(id), task.and_then(|it| interface(state, it)));
+        self.set(
+            Key::GuardedPorts(id),
+            task.and_then(|it| guarded_ports(state, it)),
+        );
         let (name, member) = task.and_then(replicas::own_name).unzip();
         self.set(Key::ReplicaName(id), name);
         self.set(Key::Replica(id), member);
@@ -428,15 +453,39 @@ fn interface(state: &State, task: &Task) -> Option<Entry> {
     let stateful = task
         .replica
         .and_then(|_| state.definition(&task.definition)?.spec.stateful.as_ref());
+    let mut groups = network.groups.clone();
+    let mut vpc = String::new();
+    if state.is_migrated() {
+        // The migration has created the groups that were unknown when release 0.3 placed the task.
+        groups.extend(network.unenforced_groups.iter().cloned());
+        // The task of an unreadable subnet is in a VPC of its own.
+        vpc = rows::subnet(state, &network.subnet)
+            .map_or_else(|| format!("vpc-of-{}", task.id), |it| it.vpc_id);
+    }
     Some(Entry::Interface {
         task: task.id,
         address: network.address?,
         subnet: network.subnet.clone(),
-        groups: network.groups.clone(),
+        vpc,
+        groups,
         replica_of: task.replica.and_then(|_| task.service_key()),
         private_ports: stateful
             .map(|it| it.private_ports.clone())
             .unwrap_or_default(),
+    })
+}
+
+fn guarded_ports(state: &State, task: &Task) -> Option<Entry> {
+    let ports = filters::guarded_ports(state, task);
+    (state.is_migrated() && !ports.is_empty()).then_some(Entry::GuardedPorts(task.instance, ports))
+}
+
+fn perimeter(state: &State) -> Option<Entry> {
+    let confinement = state.confinement();
+    let outside_proxies = state.network_configuration().outside_proxies;
+    (confinement.is_some() || !outside_proxies.is_empty()).then_some(Entry::Perimeter {
+        outside_proxies,
+        confinement,
     })
 }
 
@@ -453,6 +502,14 @@ fn default_name(state: &State, service: &Service) -> Option<Entry> {
 fn of_row(state: &State, row: &Row) -> Option<Entry> {
     match row.key.kind.as_str() {
         rows::RULE => rule(state, row.read()?).map(Entry::Rule),
+        rows::SUBNET if state.is_migrated() => filters::acl(state, &row.read()?).map(Entry::Acl),
+        Peering::KIND => {
+            let peering: Peering = row.read()?;
+            Some(Entry::Peering(
+                peering.requester_vpc_info.vpc_id,
+                peering.accepter_vpc_info.vpc_id,
+            ))
+        }
         rows::INSTANCE => Endpoint::of_row(row).map(Entry::Endpoint),
         rows::SERVICE => cloud_map_name(state, &row.read()?).map(Entry::Name),
         rows::NAMESPACE => row.read::<Namespace>()?.zone().map(Entry::Zone),
@@ -488,68 +545,4 @@ fn cloud_map_name(state: &State, service: &cloudmap::Service) -> Option<Name> {
         stable_address: service.stable_address,
         aliases: service.aliases.clone(),
     })
-}
-
-/// Expands a rule into one rule for each IPv4 range of its prefix list.
-fn listed_rules(state: &State, mut stored: SecurityGroupRule) -> Option<Vec<Rule>> {
-    let Peer::PrefixListId(id) = &stored.traffic.peer else {
-        return None;
-    };
-    let entries = state.table().read::<PrefixList>(id)?.entries;
-    Some(
-        entries
-            .iter()
-            .filter_map(|entry| {
-                let IpNet::V4(cidr) = entry.cidr else {
-                    return None;
-                };
-                stored.traffic.peer = Peer::CidrIpv4(cidr);
-                rule(state, stored.clone())
-            })
-            .collect(),
-    )
-}
-
-/// `None` for an IPv6 rule, because tasks have no IPv6 address.
-fn rule(
-    state: &State,
-    SecurityGroupRule {
-        group_id, traffic, ..
-    }: SecurityGroupRule,
-) -> Option<Rule> {
-    let mut rule = Rule {
-        group: group_id,
-        is_egress: traffic.is_egress,
-        protocol: match traffic.ip_protocol.as_str() {
-            "-1" => None,
-            "icmp" => Some(1),
-            "tcp" => Some(6),
-            "udp" => Some(17),
-            "icmpv6" => return None,
-            other => Some(other.parse().ok()?),
-        },
-        from: traffic.from_port.try_into().ok(),
-        to: traffic.to_port.try_into().ok(),
-        cidr: None,
-        labels: Vec::new(),
-        includes_instances: false,
-    };
-    let cidr = match traffic.peer {
-        Peer::CidrIpv4(cidr) => cidr,
-        Peer::CidrIpv6(_) | Peer::PrefixListId(_) => return None,
-        Peer::ReferencedGroupInfo(peer) => {
-            rule.labels.push(peer.group_id);
-            return Some(rule);
-        }
-    };
-    rule.cidr = Some(cidr);
-    // 0.0.0.0/0 matches every real address already.
-    if cidr.prefix_len() > 0 {
-        let vpc = rows::vpc_of_group(state, &rule.group)?;
-        rule.includes_instances = cidr.contains(&state.table().read::<Vpc>(&vpc)?.cidr_block);
-        let subnets =
-            rows::in_vpc::<Subnet>(state, &vpc).filter(|subnet| cidr.contains(&subnet.cidr_block));
-        rule.labels.extend(subnets.map(|subnet| subnet.subnet_id));
-    }
-    Some(rule)
 }

@@ -5,16 +5,17 @@ use std::fmt;
 
 use ipnet::Ipv4Net;
 use quorate_bugs::{Bug, is_seeded};
+use quorate_resources::sites::BOUNDARIES_CAPABILITY;
 
 use super::ImagePlatforms;
 use super::expression::{Expression, Facts};
 use super::pool::Pool;
-use super::problem::{Candidate, Need, Problem};
+use super::problem::{Candidate, Confinement, Need, Problem};
 use super::rules::Constraint;
 use crate::documents::{PortSpec, Protocol};
 use crate::ids::InstanceId;
-use crate::network::SUBNET_ATTRIBUTE;
-use crate::state::{HostPort, InstanceStatus, VolumeBlock};
+use crate::network::NetworkObstacle;
+use crate::state::{DataHome, HostPort, InstanceStatus, VolumeBlock};
 
 /// Why an instance does not take a task. Printed as ECS's failure reason (RunTask, StartTask).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub enum Refusal {
     Capacity(Pool),
     /// The named sticky volume is on the given other instance.
     Volume(String, InstanceId),
+    /// The task has written to its machine before, and that machine is another instance.
+    LocalData(DataHome),
     /// The instance has an old copy of this sticky volume, and its agent cannot keep generations apart.
     OldCopy(String),
     /// The instance has the replica with this index of the same stateful service.
@@ -49,6 +52,8 @@ pub enum Refusal {
     Gpu,
     /// Every address of its subnet is taken.
     Addresses(Ipv4Net),
+    /// The instance cannot enforce the restrictions on the task's traffic.
+    Network(NetworkObstacle),
     /// The instance lacks this attribute.
     Attribute(String),
     /// The image has no platform for the instance's CPU architecture.
@@ -85,6 +90,9 @@ impl Refusal {
             Self::Volume(name, holder) => {
                 format!("The sticky volume {name} is on container instance {holder}.")
             }
+            Self::LocalData(home) => {
+                format!("The data in {} is on container instance {}.", home.places.join(" and "), home.instance)
+            }
             Self::OldCopy(name) => {
                 format!(
                     "It has an old copy of the sticky volume {name}. Upgrade its agent, which then keeps that copy apart."
@@ -92,6 +100,7 @@ impl Refusal {
             }
             Self::VolumeBlocked(block) => block.to_string(),
             Self::Platform(image) => image.to_string(),
+            Self::Network(obstacle) => obstacle.to_string(),
             Self::OtherReplica(index) => {
                 format!("It has replica {index}, and each replica needs its own machine.")
             }
@@ -118,13 +127,15 @@ impl fmt::Display for Refusal {
             Self::NotActive => "INACTIVE",
             Self::AgentDisconnected => "AGENT",
             Self::RuntimeDown => "CONTAINER_RUNTIME",
-            Self::Volume(..) | Self::OldCopy(_) | Self::VolumeBlocked(_) => "VOLUME",
+            Self::Volume(..) | Self::LocalData(_) | Self::OldCopy(_) | Self::VolumeBlocked(_) => {
+                "VOLUME"
+            }
             Self::Overcommitted | Self::Memory => "RESOURCE:MEMORY",
             Self::Cpu => "RESOURCE:CPU",
             Self::Ports(_) | Self::PortTaken(_) => "RESOURCE:PORTS",
             Self::Gpu => "RESOURCE:GPU",
             Self::Addresses(_) => "RESOURCE:ENI",
-            Self::Attribute(_) | Self::Platform(_) => "ATTRIBUTE",
+            Self::Attribute(_) | Self::Platform(_) | Self::Network(_) => "ATTRIBUTE",
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::OtherReplica(_) | Self::DistinctInstance => {
                 "DistinctInstance placement constraint unsatisfied."
@@ -162,6 +173,14 @@ fn check_pool(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Re
     if let Some((name, holder)) = volumes.find(|(_, holder)| *holder != candidate.instance.id) {
         return Err(Refusal::Volume(name.clone(), *holder));
     }
+    if let Some(home) = problem
+        .need
+        .data_home
+        .as_ref()
+        .filter(|it| it.instance != candidate.instance.id && is_allowed(problem, it))
+    {
+        return Err(Refusal::LocalData(home.clone()));
+    }
     let mut unclaimed = problem.need.unclaimed_copies.iter();
     if let Some((name, holders)) =
         unclaimed.find(|(_, holders)| !holders.contains(&candidate.instance.id))
@@ -188,6 +207,28 @@ fn check_pool(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Re
         }
     }
     Ok(())
+}
+
+/// Whether the task's constraints allow the machine with its data. A constraint that excludes it asks for the move.
+fn is_allowed(problem: &Problem<'_>, home: &DataHome) -> bool {
+    problem
+        .state
+        .instance(&home.instance)
+        .is_some_and(|instance| {
+            let facts = Facts {
+                state: problem.state,
+                instance,
+                planned: None,
+            };
+            problem
+                .rules
+                .constraints
+                .iter()
+                .all(|constraint| match constraint {
+                    Constraint::MemberOf(expression) => expression.holds(&facts),
+                    Constraint::DistinctInstance | Constraint::Capacity(_) => true,
+                })
+        })
 }
 
 fn check_agent(candidate: &Candidate<'_>) -> Result<(), Refusal> {
@@ -228,12 +269,29 @@ fn check_resources(candidate: &Candidate<'_>, need: &Need) -> Result<(), Refusal
     if candidate.gpus_free < need.gpus {
         return Err(Refusal::Gpu);
     }
-    match (&need.network, candidate.instance.enabled_network()) {
-        (Some(_), Some(own)) if own.free_count() <= candidate.addresses_taken => {
-            Err(Refusal::Addresses(own.subnet))
+    check_network(candidate, need)
+}
+
+fn check_network(candidate: &Candidate<'_>, need: &Need) -> Result<(), Refusal> {
+    let instance = candidate.instance;
+    let confines = instance.enabled_network().is_some()
+        && instance.attributes.contains_key(BOUNDARIES_CAPABILITY);
+    match need.confinement {
+        Confinement::Impossible => return Err(Refusal::Network(NetworkObstacle::Unconfined)),
+        Confinement::Required if !confines => {
+            return Err(Refusal::Network(NetworkObstacle::Unconfined));
         }
-        (Some(need), None) if need.is_exclusive() => {
-            Err(Refusal::Attribute(SUBNET_ATTRIBUTE.to_owned()))
+        Confinement::Required | Confinement::Unneeded => {}
+    }
+    let Some(network) = &need.network else {
+        return Ok(());
+    };
+    if let Some(obstacle) = network.obstacle(instance) {
+        return Err(Refusal::Network(obstacle));
+    }
+    match instance.enabled_network() {
+        Some(own) if own.free_count() <= candidate.addresses_taken => {
+            Err(Refusal::Addresses(own.subnet))
         }
         _ => Ok(()),
     }

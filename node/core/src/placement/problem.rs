@@ -9,7 +9,8 @@ use crate::ids::{ClusterName, InstanceId};
 use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
 use crate::placement::{Constraint, Refusal, Rules};
 use crate::state::{
-    COPIES_CAPABILITY, HostPort, Instance, InstanceStatus, State, TaskDefinition, VolumeBlock,
+    COPIES_CAPABILITY, DataHome, HostPort, Instance, InstanceStatus, State, TaskDefinition,
+    VolumeBlock,
 };
 use crate::version::StateVersion;
 
@@ -57,12 +58,28 @@ pub struct Need {
     pub unclaimed_copies: Vec<(String, Vec<InstanceId>)>,
     /// Set while one of the task's sticky volumes cannot be used on any instance.
     pub volume_block: Option<VolumeBlock>,
+    /// Set for the single writer of a host path or a shared Docker volume that has run before.
+    pub data_home: Option<DataHome>,
     /// Instances to use only if no other instance can run the task.
     pub avoided: BTreeSet<InstanceId>,
     /// Set for an `awsvpc` task, which needs a free address if its instance is on the task network.
     pub network: Option<NetworkNeed>,
     /// The other cluster whose instances run the task if it is a Fargate task. See [`State::fargate_host`].
     pub fargate_host: Option<ClusterName>,
+    /// Whether the instance must keep the task from reaching the outside.
+    pub confinement: Confinement,
+}
+
+/// What a restore drill demands of a task's instance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Confinement {
+    /// The cluster is not a drill, or the drill allows every address.
+    #[default]
+    Unneeded,
+    /// The instance must filter the task's traffic.
+    Required,
+    /// The task shares its machine's network, where its traffic cannot be told from the machine's.
+    Impossible,
 }
 
 impl Need {
@@ -85,9 +102,11 @@ impl Need {
             other_replicas: Vec::new(),
             unclaimed_copies: Vec::new(),
             volume_block: None,
+            data_home: None,
             avoided: BTreeSet::new(),
             network: None,
             fargate_host: None,
+            confinement: Confinement::Unneeded,
         }
     }
 
@@ -116,6 +135,13 @@ impl Need {
         }
         need.platforms = ImagePlatforms::of(state, definition, &BTreeMap::new());
         need.avoided = state.avoided_by(&definition.id);
+        need.confinement = match (state.confinement(), definition.spec.network_mode) {
+            (None, _) => Confinement::Unneeded,
+            (Some(_), NetworkMode::Host) => Confinement::Impossible,
+            (Some(_), NetworkMode::Awsvpc | NetworkMode::Bridge | NetworkMode::None) => {
+                Confinement::Required
+            }
+        };
         need.fargate_host = Some(state.fargate_host(cluster))
             .filter(|host| host != cluster && definition.features().is_confined);
         if definition.spec.network_mode == NetworkMode::Awsvpc

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Liveness, Policy};
-use crate::balancing::{INGRESS_ATTRIBUTE, PROXY_CAPABILITY, ProxyRole, rows};
+use crate::balancing::{INGRESS_ATTRIBUTE, INGRESS_KEPT, PROXY_CAPABILITY, ProxyRole, rows};
 use crate::command::{Command, ProxyAssignment};
 use crate::ids::InstanceId;
 use crate::state::{Instance, InstanceStatus, State, Task};
@@ -121,7 +121,7 @@ fn checkers(state: &State, ingress: &[&Instance]) -> BTreeSet<InstanceId> {
     checkers
 }
 
-/// Chooses the instances that are marked for ingress. If none is marked, it chooses the instances on the task network, because
+/// Of the instances that may serve load balancers, chooses those that are marked for ingress. If none is marked, it chooses the instances on the task network, because
 /// they reach every task. Failing that, it chooses all capable instances.
 fn ingress(state: &State) -> Vec<&Instance> {
     if !rows::has_any(state) {
@@ -131,13 +131,14 @@ fn ingress(state: &State) -> Vec<&Instance> {
     let is_encrypted = state.encrypts_network();
     let is_capable = |one: &&Instance| {
         one.status != InstanceStatus::Inactive
-            && (!is_encrypted || one.enabled_network().is_some())
+            && state.may_serve_balancers(one)
+            && (!is_encrypted || one.enabled_network().is_some() || one.is_on_loopback())
             && one.attributes.contains_key(PROXY_CAPABILITY)
             && one.attribute(INGRESS_ATTRIBUTE) != Some("false")
     };
     let rank = |one: &Instance| match one.attribute(INGRESS_ATTRIBUTE) {
-        Some(_) => 2,
-        None => u8::from(one.network.is_some()),
+        Some(value) if value != INGRESS_KEPT => 2,
+        Some(_) | None => u8::from(one.network.is_some()),
     };
     let mut capable: Vec<&Instance> = state.instances().filter(is_capable).collect();
     let best = capable.iter().map(|one| rank(one)).max();

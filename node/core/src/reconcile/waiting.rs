@@ -212,7 +212,10 @@ impl<'a> TaskTemplate<'a> {
         Some(Self {
             demand,
             definition,
-            need: Need::of(view, cluster, definition, &overrides, &demand.network),
+            need: Need {
+                data_home: view.data_home_of_family(cluster, definition),
+                ..Need::of(view, cluster, definition, &overrides, &demand.network)
+            },
             launch,
             rules: rules.within(Pool::of(view, &demand.provider)?),
         })

@@ -107,6 +107,20 @@ pub struct Row {
     pub value: RowValue,
 }
 
+impl RowValue {
+    /// A value with only a body.
+    pub(crate) fn of(body: Document) -> Self {
+        Self {
+            body,
+            tags: Vec::new(),
+            references: Vec::new(),
+            expires_at: None,
+            due_at: None,
+            owner: None,
+        }
+    }
+}
+
 impl Row {
     /// Its body; `None` if that is not of this type.
     #[must_use]

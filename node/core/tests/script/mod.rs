@@ -8,7 +8,7 @@
 //! at MS apply request N COMMAND  an entry with request id N; by default each command gets a new id
 //! at MS duties office=MS iN=MS   prints the due commands; `office` is the time as leader, `iN` an instance's silence
 //! place COUNT KEY=VALUE ...      cluster, group, cpu, memory, gpus, ports (`tcp/80`; port 0 is any), attributes, volumes, replicas, distinct=yes, seed,
-//!                                awsvpc=yes, definition, provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
+//!                                awsvpc=yes, definition, service (its data), provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
 //! place on iN KEY=VALUE ...      places a task on the given instance
 //! place why KEY=VALUE ...        explains where the next task would go
 //! at MS lead office=MS iN=MS     reconciles and applies commands until none is due; `give_up=MS` sets `give-up-after`
@@ -321,6 +321,19 @@ impl Runner {
                 &Overrides::default(),
                 &NetworkRequest::default(),
             );
+        }
+        for name in words.list("service") {
+            let service = self
+                .state
+                .services_in(cluster)
+                .find(|it| it.key.name.as_str() == name)
+                .expect("it exists");
+            let definition = self
+                .state
+                .definition(&service.primary().expect("it has a deployment").definition);
+            need.data_home = self
+                .state
+                .data_home_of_service(service, definition.expect("it is registered"));
         }
         for name in words.list("volumes") {
             need.add_volume(&self.state, cluster, name, true);

@@ -79,6 +79,8 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         unclaimed_copies: _,
         volume_block: _,
         avoided: _,
+        data_home: _,
+        confinement: _,
         platforms: _,
         cpu_units,
         memory_mib,

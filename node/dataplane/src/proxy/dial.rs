@@ -131,7 +131,7 @@ pub(super) fn check_groups(
         false => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             format!(
-                "no security group rule lets the load balancer reach port {}",
+                "no security group rule lets the load balancer reach port {}, or a network ACL denies it",
                 target.port()
             ),
         )),

@@ -209,6 +209,7 @@ impl Compiler<'_> {
             address: self.source,
             groups: balancer.security_groups.clone(),
             subnets: subnets.collect(),
+            vpc: balancer.vpc_id.clone().unwrap_or_default(),
             is_instance: true,
         }
     }
@@ -348,7 +349,7 @@ impl Frontend {
         }
     }
 
-    /// Whether the balancer's scheme and security groups let the client in.
+    /// Whether the balancer's scheme, security groups and network ACLs let the client in.
     pub(super) fn admits(&self, policy: &Policy, client: Ipv4Addr, protocol: u32) -> bool {
         let Some(Ingress {
             party, is_internal, ..
@@ -356,11 +357,13 @@ impl Frontend {
         else {
             return true;
         };
-        if !is_internal && party.groups.is_empty() {
+        if !is_internal && party.groups.is_empty() && !policy.has_acl(party) {
             return true;
         }
-        (!is_internal || policy.distance(client) != Distance::Internet)
-            && policy.admits(&policy.party(client), party, protocol, self.port)
+        let from = policy.party(client);
+        let is_in_reach = !is_internal
+            || policy.distance(client) != Distance::Internet && policy.is_connected(&from, party);
+        is_in_reach && policy.admits(&from, party, protocol, self.port)
     }
 
     pub(super) fn is_internal(&self) -> bool {

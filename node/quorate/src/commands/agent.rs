@@ -21,6 +21,9 @@ pub(crate) const ROLE: Role = Role {
         Key::new("keep-secret-files", Shape::Boolean),
         Key::new("memory", Shape::Number),
         Key::new("metered", Shape::Boolean),
+        Key::new("no-privileged", Shape::Boolean),
+        Key::new("only-sample", Shape::Boolean),
+        Key::new("unfiltered-awsvpc", Shape::Boolean),
         Key::new("reserved-memory", Shape::Number),
         Key::new("efs", Shape::Pairs),
         Key::new("image-cleanup-disk-percent", Shape::Number),
@@ -72,8 +75,8 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<String>,
-    /// Container runtime: docker, process or auto. auto chooses Docker if Docker answers at the agent's first start. The runtime
-    /// cannot be changed later. The packaged agent.toml sets docker [default: auto]
+    /// Container runtime: docker, process or auto. auto keeps the runtime of the agent's first start, which is Docker unless you chose
+    /// process, and waits until Docker answers. The runtime cannot be changed later [default: auto]
     #[arg(long, value_name = "RUNTIME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     runtime: Option<String>,
@@ -164,6 +167,18 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "WHEN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_network: Option<String>,
+    /// Run awsvpc tasks even if this machine is not on the task network. Their security groups are then not enforced, and their ports are published on the machine
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unfiltered_awsvpc: bool,
+    /// Take no task with a privileged container
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    no_privileged: bool,
+    /// With the process runtime, run only the sample application. `quorate dev` sets this when it finds no Docker
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    only_sample: bool,
     /// MTU of the tasks' network interfaces [default: the MTU of the machine's interface minus 50, or minus 80 on the encrypted network]
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use quorate_api::keychain::{Encryptor, Keychain, decrypted, remove_secret};
-use quorate_client::Download;
+use quorate_api::keychain::{FileKey, Keychain, decrypted, remove_secret};
+use quorate_client::{Client, Download};
 use quorate_raft::{About, check_backup, read_backup};
 use quorate_responses::admin;
 use serde_json::{Value, json};
@@ -32,11 +32,11 @@ const READ_BYTES: usize = 1 << 20;
 pub(crate) enum BackupCommand {
     /// Schedule encrypted backups to a bucket or a directory. They contain the cluster's state, its images and all volume backups
     Offsite(OffSiteArgs),
-    /// Save the cluster's current state to a file. Containers are not included. Access keys in the backup stay encrypted with the key file
+    /// Save the cluster's current state to an encrypted file, which only the cluster's key file opens. Containers are not included
     Save {
         /// File to write [default: quorate-TIME.backup]
         file: Option<PathBuf>,
-        /// Encrypt the backup with this key file, which must be the cluster's
+        /// Check that this copy of the key file opens the backup
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
         /// Also copy new image layers and volume backups to this directory. Image layers are not encrypted
@@ -49,7 +49,7 @@ pub(crate) enum BackupCommand {
         file: PathBuf,
         #[command(flatten)]
         source: SourceArgs,
-        /// The cluster's key file, required for an encrypted backup. For an unencrypted backup, a warning is printed if the key file does not match
+        /// The cluster's key file [default: the key file of this machine's node]
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
@@ -153,19 +153,18 @@ async fn save(
         .transpose()
         .map_err(|error| Failure::new(Exit::Config, "nothing was saved").because(error))?;
     let client = client_args.access.client()?;
-    // Encrypt with the key that the cluster uses. The newest key may come from a failed rotation, and be missing from other copies of the file.
-    if let Some(keychain) = keychain
-        .as_ref()
-        .filter(|it| it.current_fingerprint() != it.fingerprint())
-    {
-        let security = client.call_quorate("DescribeSecurity", json!({})).await?;
-        keychain.select(&security.typed::<admin::Security>()?.key_file.fingerprint);
-    }
+    let key = file_key(&client, keychain.as_ref()).await?;
     let download = client.backup().await?;
     let unfinished = path.with_added_extension("unfinished");
     let failed = |action| file_failure(action, &unfinished);
-    let bytes = receive(download, &unfinished, keychain.as_ref()).await?;
-    let checked = check_backup(open(&unfinished, key_file).map_err(failed("read"))?);
+    let bytes = receive(download, &unfinished, &key).await?;
+    let reopen = || {
+        key.decrypted(BufReader::with_capacity(
+            READ_BYTES,
+            File::open(&unfinished)?,
+        ))
+    };
+    let checked = check_backup(reopen().map_err(failed("read"))?);
     let (about, digest) = checked.map_err(|error| {
         Failure::new(Exit::Unreachable, "the node did not send the whole backup")
             .because(error)
@@ -185,12 +184,7 @@ async fn save(
     }
     let copied = match blobs {
         Some(blobs) => Some(
-            super::backup_blobs::save(
-                &client,
-                open(&unfinished, key_file).map_err(failed("read"))?,
-                blobs,
-            )
-            .await?,
+            super::backup_blobs::save(&client, reopen().map_err(failed("read"))?, blobs).await?,
         ),
         None => None,
     };
@@ -205,7 +199,7 @@ async fn save(
     let mut summary = metadata_json(&about, &digest.to_string());
     summary["file"] = path.display().to_string().into();
     summary["bytes"] = bytes.into();
-    summary["encrypted"] = key_file.is_some().into();
+    summary["encrypted"] = true.into();
     if let Some(copied) = copied {
         require_all_blobs(&path, &copied)?;
         summary["blobs"] = json!(copied);
@@ -213,12 +207,28 @@ async fn save(
     Ok(summary)
 }
 
-/// Writes the download to a new file, encrypted if there is a keychain, and fsyncs the file. Returns its size in bytes.
-async fn receive(
-    mut download: Download,
-    path: &Path,
-    keychain: Option<&Keychain>,
-) -> Result<u64, Failure> {
+/// The key that encrypts the backup. It comes from a node, unless the user has the key file.
+async fn file_key(client: &Client, keychain: Option<&Keychain>) -> Result<FileKey, Failure> {
+    let Some(keychain) = keychain else {
+        let mut answer = client.call_quorate("SaveBackup", json!({})).await?;
+        return serde_json::from_value(answer["fileKey"].take()).map_err(|_| {
+            Failure::new(
+                Exit::Failed,
+                "nothing was saved: the node is too old to encrypt a backup",
+            )
+            .next("name the cluster's key file with --key-file")
+        });
+    };
+    // Encrypt with the key that the cluster uses. The newest key may come from a failed rotation, and be missing from other copies of the file.
+    if keychain.current_fingerprint() != keychain.fingerprint() {
+        let security = client.call_quorate("DescribeSecurity", json!({})).await?;
+        keychain.select(&security.typed::<admin::Security>()?.key_file.fingerprint);
+    }
+    Ok(FileKey::new(keychain))
+}
+
+/// Encrypts the download into a new file, and fsyncs the file. Returns its size in bytes.
+async fn receive(mut download: Download, path: &Path, key: &FileKey) -> Result<u64, Failure> {
     let failed = |action| file_failure(action, path);
     remove_secret(path).map_err(failed("remove"))?;
     let file = File::options()
@@ -227,20 +237,11 @@ async fn receive(
         .mode(0o600)
         .open(path)
         .map_err(failed("create"))?;
-    let mut encryptor = keychain
-        .map(|keychain| Encryptor::new(keychain, &file))
-        .transpose()
-        .map_err(failed("write"))?;
+    let mut encryptor = key.encryptor(&file).map_err(failed("write"))?;
     while let Some(piece) = download.next().await? {
-        encryptor
-            .as_mut()
-            .map_or_else(|| (&file).write_all(&piece), |to| to.write_all(&piece))
-            .map_err(failed("write"))?;
+        encryptor.write_all(&piece).map_err(failed("write"))?;
     }
-    encryptor
-        .map(Encryptor::finish)
-        .transpose()
-        .map_err(failed("write"))?;
+    encryptor.finish().map_err(failed("write"))?;
     let bytes = file
         .sync_all()
         .and_then(|()| file.metadata())
@@ -282,8 +283,13 @@ fn require_all_blobs(path: &Path, copied: &Copied) -> Result<(), Failure> {
 /// Reads a backup, encrypted or not.
 fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
     let keychain = || {
-        Keychain::load(key_file.ok_or("name it with --key-file")?)
-            .map_err(|error| error.to_string())
+        let own = Some(quorate_server::Config::default().key_file()).filter(|path| path.exists());
+        Keychain::load(
+            key_file
+                .or(own.as_deref())
+                .ok_or("name it with --key-file")?,
+        )
+        .map_err(|error| error.to_string())
     };
     decrypted(
         BufReader::with_capacity(READ_BYTES, File::open(path)?),

@@ -15,7 +15,7 @@ use crate::dev::child::{Group, RunningMember};
 use crate::dev::layout::{KEY_FILE, Layout};
 use crate::dev::report::Report;
 use crate::dev::runtime::{self, Chosen};
-use crate::dev::{cluster, defaults, sample};
+use crate::dev::{cluster, defaults, key, sample};
 use crate::failure::{Exit, Failure};
 use crate::render::print;
 use crate::signals::ShutdownSignals;
@@ -35,7 +35,7 @@ pub(crate) struct DevArgs {
     /// Number of agents
     #[arg(long, value_name = "N", default_value_t = defaults::AGENTS, value_parser = clap::value_parser!(u16).range(0..=20))]
     agents: u16,
-    /// Container runtime: docker, process or auto. auto chooses Docker if Docker answers and can run the sample application
+    /// Container runtime: docker, process or auto. auto chooses Docker. Without Docker, auto runs only the sample application, as a process
     #[arg(long, default_value = "auto")]
     runtime: RuntimeChoice,
     /// API port of the first node. Each node uses three consecutive ports, and the next node's ports start 10 higher
@@ -64,8 +64,17 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let program = std::env::current_exe().map_err(|error| {
         Failure::new(Exit::Failed, "cannot find this executable").because(error)
     })?;
-    let layout_with =
-        |runtime| Layout::new(&home.path, args.base_port, args.nodes, args.agents, runtime);
+    let secret = key::read_or_create()?;
+    let layout_with = |runtime| {
+        Layout::new(
+            &home.path,
+            args.base_port,
+            args.nodes,
+            args.agents,
+            runtime,
+            &secret,
+        )
+    };
     // Check the ports first, because choosing the runtime may build the sample's image.
     layout_with("process")?.check_ports()?;
     let chosen = runtime::choose(args.runtime, &program, !args.empty).await?;
@@ -121,7 +130,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     result.and(ended)
 }
 
-/// Passes `--healthy-after` on to the nodes, and `--task-network` to the agents.
+/// Passes `--healthy-after` on to the nodes, and the choices about the network and the runtime to the agents.
 fn forward_flags(args: &DevArgs, layout: &mut Layout) {
     if let Some(span) = args.healthy_after {
         for node in &mut layout.nodes {
@@ -134,6 +143,11 @@ fn forward_flags(args: &DevArgs, layout: &mut Layout) {
         agent
             .arguments
             .push(format!("--task-network={}", args.task_network));
+        // Everything is on loopback, so an awsvpc task may run without the task network.
+        agent.arguments.push("--unfiltered-awsvpc".to_owned());
+        if args.runtime != RuntimeChoice::Process {
+            agent.arguments.push("--only-sample".to_owned());
+        }
     }
 }
 

@@ -42,8 +42,10 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
         .endpoint
         .clone()
         .unwrap_or_else(|| defaults::endpoint(args.base_port, args.node));
+    let secret = crate::dev::key::read_or_create;
     if args.terraform {
-        return print(&provider_block(&endpoint, args.endpoint.is_none()));
+        let secret = args.endpoint.is_none().then(secret).transpose()?;
+        return print(&provider_block(&endpoint, secret.as_deref()));
     }
     let shell = match args.shell {
         Shell::Auto if std::env::var("SHELL").is_ok_and(|shell| shell.ends_with("/fish")) => {
@@ -52,7 +54,7 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
         Shell::Auto => Shell::Sh,
         chosen => chosen,
     };
-    let mut variables = variables(&endpoint);
+    let mut variables = variables(&endpoint, secret()?);
     if args.endpoint.is_none() {
         let nodes = (1..=args.node.max(defaults::NODES))
             .map(|node| defaults::endpoint(args.base_port, node));
@@ -65,14 +67,16 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
 }
 
 /// Renders the Terraform provider block. It includes keys only for `quorate dev`; other clusters' keys come from the environment.
-fn provider_block(endpoint: &str, is_dev: bool) -> String {
-    let keys = [
-        ("access_key", defaults::ACCESS_KEY_ID),
-        ("secret_key", defaults::SECRET_ACCESS_KEY),
-    ];
+fn provider_block(endpoint: &str, dev_secret: Option<&str>) -> String {
+    let keys = dev_secret.map(|secret| {
+        [
+            ("access_key", defaults::ACCESS_KEY_ID),
+            ("secret_key", secret),
+        ]
+    });
     let settings = [("region", defaults::REGION)]
         .into_iter()
-        .chain(keys.into_iter().filter(|_| is_dev));
+        .chain(keys.into_iter().flatten());
     let settings: Vec<String> = settings
         .map(|(name, value)| {
             format!(
@@ -105,17 +109,14 @@ fn provider_block(endpoint: &str, is_dev: bool) -> String {
 }
 
 /// Sets an endpoint for each service that Quorate implements. The general `AWS_ENDPOINT_URL` would also redirect the user's S3 calls.
-fn variables(endpoint: &str) -> Vec<(String, String)> {
+fn variables(endpoint: &str, secret: String) -> Vec<(String, String)> {
     let endpoints =
         ENDPOINT_NAMES.map(|(name, _)| (format!("AWS_ENDPOINT_URL_{name}"), endpoint.to_owned()));
     let others = [
         // Otherwise clients send DiscoverInstances to `data-HOST`.
         ("AWS_DISABLE_HOST_PREFIX_INJECTION", "true".to_owned()),
         ("AWS_ACCESS_KEY_ID", defaults::ACCESS_KEY_ID.to_owned()),
-        (
-            "AWS_SECRET_ACCESS_KEY",
-            defaults::SECRET_ACCESS_KEY.to_owned(),
-        ),
+        ("AWS_SECRET_ACCESS_KEY", secret),
         ("AWS_REGION", defaults::REGION.to_owned()),
         ("AWS_DEFAULT_REGION", defaults::REGION.to_owned()),
     ];
@@ -174,7 +175,7 @@ mod tests {
     #[test]
     fn every_service_has_a_variable_and_no_other_service_is_concerned() {
         let (variables, services) = (
-            variables("http://127.0.0.1:6570"),
+            variables("http://127.0.0.1:6570", String::new()),
             quorate_api::Service::all(),
         );
         assert!(variables.iter().all(|(name, _)| name != "AWS_ENDPOINT_URL"));

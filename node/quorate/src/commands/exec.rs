@@ -11,7 +11,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::compose::Scope;
-use super::logs::warn;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
 use crate::signals::unless_interrupted;
@@ -177,10 +176,6 @@ pub(super) async fn copy_output(
         let written = match output.next().await? {
             SessionEvent::Stdout(bytes) => to.write_all(&bytes).and_then(|()| to.flush()),
             SessionEvent::Stderr(bytes) => io::stderr().write_all(&bytes),
-            SessionEvent::Notice(text) => {
-                warn(&text);
-                continue;
-            }
             SessionEvent::Exit(code) => return Ok(code),
         };
         match written {

@@ -12,11 +12,14 @@ use crate::render::{row, show, table, time};
 /// The subcommands for access keys.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Create an access key and print its secret, which is shown only once. A new user is an administrator unless a flag limits
-    /// the user. A user can have two keys
+    /// Create an access key and print its secret, which is shown only once. A new user needs a flag that chooses the user's
+    /// rights. A user can have two keys
     Create {
         /// Name of the user: 1 to 64 letters, digits and the characters +=,.@_-
         user: String,
+        /// Make the user an administrator, who may do everything, including running tasks as root on every machine
+        #[arg(long, conflicts_with_all = ["read_only", "deployer", "cluster"])]
+        admin: bool,
         /// Limit the user to viewing clusters. The user cannot change anything or read secrets
         #[arg(long, conflicts_with = "deployer")]
         read_only: bool,
@@ -67,6 +70,7 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
     let (operation, input) = match command {
         KeyCommand::Create {
             user,
+            admin,
             read_only,
             deployer,
             cluster,
@@ -90,7 +94,7 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
             let made = client
                 .call_quorate(
                     "CreateAccessKey",
-                    json!({"userName": user, "requiresUser": access.is_some()}),
+                    json!({"userName": user, "requiresUser": !admin, "requiresAdministrator": admin}),
                 )
                 .await?;
             return show(client_args.output, &made, |made| {

@@ -234,3 +234,16 @@ fn answer_browser(mut stream: &TcpStream) -> io::Result<String> {
     )?;
     Ok(first)
 }
+
+/// Ends the sign-in in the cluster, and deletes the saved credentials. They are deleted even if no node answers.
+pub(crate) async fn logout(access: &crate::access::Access) -> Result<(), Failure> {
+    let client = access.signed_in_client()?;
+    access.saved_login()?.remove()?;
+    if let Some(client) = client
+        && let Err(error) = client.call_quorate("SignOut", serde_json::json!({})).await
+    {
+        let what = "the saved credentials are deleted, but copies of them and open shells keep working until the sign-in expires";
+        return Err(Failure::new(Exit::Failed, what).because(error));
+    }
+    Ok(())
+}

@@ -25,6 +25,7 @@ pub(crate) mod instance;
 pub(crate) mod key;
 pub(crate) mod launch;
 pub(crate) mod lb;
+pub(crate) mod leave;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod manual;

@@ -1,11 +1,11 @@
 //! `quorate network`: configures and checks the task network, and lists endpoints.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ipnet::Ipv4Net;
 use quorate_client::Client;
-use quorate_resources::sites::{NetworkConfiguration, WIREGUARD_PORT, is_public};
+use quorate_resources::sites::WIREGUARD_PORT;
 use quorate_responses::{WithJson, admin};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,6 @@ use crate::response::Typed;
 /// The timeout of a check. It covers a container's start, 15 seconds for unanswered probes, and the heartbeat that carries the result.
 const CHECK_LIMIT: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(250);
-const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
 pub(crate) const ENCRYPT_COMMAND: &str = "quorate network configure --encrypt";
 
 /// The subcommands for the task network.
@@ -28,8 +27,10 @@ pub(crate) const ENCRYPT_COMMAND: &str = "quorate network configure --encrypt";
 pub(crate) enum NetworkCommand {
     /// Test the task network with probe containers on every instance. Reports blocked traffic, MTU problems and unenforced security groups. Exits with 1 on a problem
     Check,
-    /// Turn the encryption of the task network on or off, and set the addresses at which agents of other sites reach the nodes. Without flags, shows the settings
+    /// Change the encryption of the task network, the nodes' public addresses, or the outside ranges that are allowed. Without flags, shows the settings
     Configure(ConfigureArgs),
+    /// Create VPCs, subnets or security groups under given ids, such as the ids that a pipeline uses on AWS
+    Create(CreateArgs),
     /// List the running tasks with the addresses and ports at which they can be reached
     Endpoints {
         /// List only the tasks of this service
@@ -54,25 +55,57 @@ pub(crate) struct ConfigureArgs {
     /// Remove all public addresses
     #[arg(long, conflicts_with = "public_addresses")]
     no_public_address: bool,
+    /// Address range outside the cluster, such as that of your own proxy, that may connect to the dynamic host ports of load balancers' targets (repeatable). Replaces the earlier ranges
+    #[arg(long = "outside-proxy", value_name = "CIDR")]
+    outside_proxies: Vec<Ipv4Net>,
+    /// Remove all ranges of outside proxies
+    #[arg(long, conflicts_with = "outside_proxies")]
+    no_outside_proxy: bool,
+    /// In a restore drill, an address range outside the cluster that tasks may connect to (repeatable). Replaces the earlier ranges
+    #[arg(long, value_name = "CIDR")]
+    drill_allow: Vec<Ipv4Net>,
+    /// In a restore drill, let tasks connect to no outside address
+    #[arg(long, conflicts_with = "drill_allow")]
+    no_drill_allow: bool,
     /// Do not ask before traffic is interrupted
     #[arg(long, short)]
     yes: bool,
 }
 
-/// The recommendation for `quorate init` on a machine whose `address` is public.
-pub(crate) async fn encryption_advice(
-    address: &str,
-    network: &NetworkConfiguration,
-) -> Option<String> {
-    let resolved = tokio::time::timeout(RESOLVE_LIMIT, tokio::net::lookup_host(address)).await;
-    let public = resolved
-        .ok()?
-        .ok()?
-        .map(|it| it.ip())
-        .find(|it| matches!(it, IpAddr::V4(it) if is_public(*it)))?;
-    (!network.is_encrypted).then(|| {
-        format!("this machine has the public address {public}, and the traffic between tasks on different machines is not encrypted\n  fix: {ENCRYPT_COMMAND}")
-    })
+#[derive(Args, Debug)]
+pub(crate) struct CreateArgs {
+    /// Ids that start with vpc-, subnet- or sg-. Subnets and groups are created in the VPC that precedes them in the list
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<String>,
+    /// VPC of the subnets and groups [default: the default VPC]
+    #[arg(long, value_name = "ID")]
+    vpc: Option<String>,
+    /// Address range of the first id, which must be a VPC or a subnet [default: 10.0.0.0/16 for a VPC, and a free range for a subnet]
+    #[arg(long, value_name = "CIDR")]
+    cidr: Option<Ipv4Net>,
+}
+
+async fn create(client: &Client, args: CreateArgs, output: Format) -> Result<(), Failure> {
+    let CreateArgs {
+        ids,
+        mut vpc,
+        mut cidr,
+    } = args;
+    for id in ids {
+        let parent = vpc.take().filter(|_| !id.starts_with("vpc-"));
+        let input = json!({"id": id, "vpcId": parent, "cidrBlock": cidr.take()});
+        let created = client.call_quorate("CreateNetworkResource", input).await?;
+        let vpc = vpc.insert(created["vpcId"].as_str().unwrap_or_default().to_owned());
+        let text = match created["cidrBlock"].as_str() {
+            Some(range) if *vpc == id => format!("Created {id} with the range {range}.\n"),
+            Some(range) => format!("Created {id} in {vpc}, with the range {range}.\n"),
+            None => format!(
+                "Created {id} in {vpc}. It admits nothing until you add rules with: aws ec2 authorize-security-group-ingress --group-id {id}\n"
+            ),
+        };
+        show_text(output, &created, &text)?;
+    }
+    Ok(())
 }
 
 async fn configure(client: &Client, args: ConfigureArgs, output: Format) -> Result<(), Failure> {
@@ -91,15 +124,17 @@ async fn configure(client: &Client, args: ConfigureArgs, output: Format) -> Resu
             confirm("Change the task network?")?;
         }
     }
-    let settings = if encrypted.is_none() && addresses.is_none() {
+    let proxies =
+        (args.no_outside_proxy || !args.outside_proxies.is_empty()).then_some(args.outside_proxies);
+    let destinations =
+        (args.no_drill_allow || !args.drill_allow.is_empty()).then_some(args.drill_allow);
+    let input = quorate_resources::without_nulls(&json!({
+        "encrypted": encrypted, "publicAddresses": addresses, "outsideProxies": proxies, "drillDestinations": destinations,
+    }));
+    let settings = if input == json!({}) {
         json!(network.settings)
     } else {
-        client
-            .call_quorate(
-                "ConfigureNetwork",
-                json!({"encrypted": encrypted, "publicAddresses": addresses}),
-            )
-            .await?
+        client.call_quorate("ConfigureNetwork", input).await?
     };
     show(output, &settings, |it: &admin::NetworkSettings| {
         let network = if it.encrypted {
@@ -107,15 +142,22 @@ async fn configure(client: &Client, args: ConfigureArgs, output: Format) -> Resu
         } else {
             "not encrypted"
         };
-        let addresses = if it.public_addresses.is_empty() {
-            "none".to_owned()
-        } else {
-            it.public_addresses.join(", ")
+        let listed = |items: &[String]| match items {
+            [] => "none".to_owned(),
+            items => escape::value(&items.join(", ")),
         };
-        format!(
-            "Task network: {network}\nPublic addresses: {}\n",
-            escape::value(&addresses)
-        )
+        let mut text = format!(
+            "Task network: {network}\nPublic addresses: {}\nOutside proxies: {}\n",
+            listed(&it.public_addresses),
+            listed(&it.outside_proxies)
+        );
+        if !it.drill_destinations.is_empty() {
+            text += &format!(
+                "Outside ranges that the drill may reach: {}\n",
+                listed(&it.drill_destinations)
+            );
+        }
+        text
     })
 }
 
@@ -142,6 +184,7 @@ pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Re
     let client = client_args.access.client()?;
     match command {
         NetworkCommand::Configure(args) => configure(&client, args, client_args.output).await,
+        NetworkCommand::Create(args) => create(&client, args, client_args.output).await,
         NetworkCommand::Check => {
             let (network, round) = check(&client).await?;
             let problems = problems(&network, round);

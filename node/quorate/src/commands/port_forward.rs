@@ -138,7 +138,7 @@ impl Forwarder {
                 match output.next().await? {
                     SessionEvent::Stdout(bytes) if writer.write_all(&bytes).await.is_ok() => {}
                     SessionEvent::Stdout(_) | SessionEvent::Exit(_) => return Ok(()),
-                    SessionEvent::Stderr(_) | SessionEvent::Notice(_) => {}
+                    SessionEvent::Stderr(_) => {}
                 }
             }
         };

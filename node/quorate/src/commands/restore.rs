@@ -24,7 +24,7 @@ use crate::render::{Format, show_text};
 
 const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it keep the tasks that the backup has. They stop newer tasks. A newer task with a sticky volume keeps running until the volume's newest copy is found.\n\
 The new cluster is on standby until an agent of the old cluster connects, or until you run `quorate backup take-over`. On standby it runs no schedules and sends no alerts.\n";
-const DRILL_EFFECTS: &str = "This creates a drill. It only reads destinations, runs no schedules, sends no alerts, and accepts no agent of the original cluster.\n";
+const DRILL_EFFECTS: &str = "This creates a drill. It only reads destinations, runs no schedules, sends no alerts, and accepts no agent of the original cluster. Its tasks reach only the outside ranges that --drill-allow names.\n";
 const NEW_AGENTS: &str = "If the applications must run on new machines, join each with the line that `quorate token create` prints. Then run: quorate volume recover --all\n";
 const STALE_COUNTS: &str = "Until agents connect, `quorate status` counts the instances and tasks that the backup recorded.\n";
 
@@ -35,6 +35,9 @@ pub(crate) struct RestoreArgs {
     /// Rehearse the restore while the original cluster keeps running. The new cluster writes nothing to backup destinations, runs no schedules and sends no alerts
     #[arg(long)]
     drill: bool,
+    /// Address range outside the cluster that the drill's tasks may connect to (repeatable) [default: none]
+    #[arg(long, value_name = "CIDR", requires = "drill")]
+    drill_allow: Vec<ipnet::Ipv4Net>,
     #[command(flatten)]
     source: SourceArgs,
     /// Restore into this data directory without setting up the machine. The directory must be empty except for a key file.
@@ -177,7 +180,13 @@ async fn restore_to(
             .store(&loaded.1, keychain, &mut changes)
             .map_err(|why| not_restored(Exit::Usage).because(why.message().to_owned()))?;
     }
-    let restored = restore_state(loaded, target, args.drill, changes).map_err(refused)?;
+    let restored = restore_state(
+        loaded,
+        target,
+        args.drill.then_some(args.drill_allow.as_slice()),
+        changes,
+    )
+    .map_err(refused)?;
     let used = &restored.about.key_file;
     if Keychain::load(&target.key_file)
         .is_ok_and(|keys| keys.has(used) && keys.current_fingerprint() != *used)

@@ -130,7 +130,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_dir: Option<String>,
-    /// Space to keep free on the disk of --blob-dir, in MiB. An upload that would leave less is rejected [default: 1024]
+    /// Space to keep free on the disk of --blob-dir, in MiB. An upload that would leave less is rejected [default: a fifth of the disk, between 1024 and 20480]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     blob_reserve_mib: Option<String>,
@@ -213,7 +213,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     backup_keep: Option<String>,
-    /// Encrypt the backups in --backup-dir with the key file
+    /// Encrypt the backups in --backup-dir with the key file. This is the default
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     backup_encrypt: bool,

@@ -38,7 +38,7 @@ pub(crate) fn client(layout: &Layout) -> Result<Client, Failure> {
             .collect(),
         region: defaults::REGION.to_owned(),
         access_key_id: defaults::ACCESS_KEY_ID.to_owned(),
-        secret_access_key: defaults::SECRET_ACCESS_KEY.to_owned(),
+        secret_access_key: layout.secret.clone(),
         session_token: None,
         timeout: CALL_LIMIT,
     };

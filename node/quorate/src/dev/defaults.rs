@@ -18,9 +18,8 @@ pub(crate) const AGENTS: u16 = 2;
 /// Host ports for tasks, shared out among the agents: above those that the kernel gives to outgoing connections.
 pub(crate) const DYNAMIC_PORTS: (u16, u16) = (61000, 65535);
 
-/// The key pair of every `quorate dev`. It is public: dev listens on loopback only.
+/// The access key id of every `quorate dev`. Each user has another secret; see [`super::key`].
 pub(crate) const ACCESS_KEY_ID: &str = "AKIAQUORATEDEV000000";
-pub(crate) const SECRET_ACCESS_KEY: &str = "quorate-dev-secret-not-for-production";
 
 pub(crate) const REGION: &str = "us-east-1";
 

@@ -35,6 +35,8 @@ pub(crate) struct Node {
 pub(crate) struct Layout {
     pub(crate) nodes: Vec<Node>,
     pub(crate) agents: Vec<Member>,
+    /// The secret of the administrator's access key.
+    pub(crate) secret: String,
 }
 
 impl Layout {
@@ -45,6 +47,7 @@ impl Layout {
         nodes: u16,
         agents: u16,
         runtime: &str,
+        secret: &str,
     ) -> Result<Self, Failure> {
         let last =
             u32::from(base_port) + u32::from(defaults::PORTS_PER_NODE) * u32::from(nodes - 1) + 2;
@@ -80,11 +83,7 @@ impl Layout {
                 ("--key-file", key_file.display().to_string()),
             ];
             // The key is passed in a variable, because every user can see a process's arguments.
-            let pair = format!(
-                "{}:{}",
-                defaults::ACCESS_KEY_ID,
-                defaults::SECRET_ACCESS_KEY
-            );
+            let pair = format!("{}:{secret}", defaults::ACCESS_KEY_ID);
             let variables = vec![("QUORATE_SERVER_ACCESS_KEY".to_owned(), pair)];
             let log = directory.join(format!("node-{number}.log"));
             let member = Member {
@@ -105,6 +104,7 @@ impl Layout {
         Ok(Self {
             nodes: (1..=nodes).map(node).collect(),
             agents: (1..=agents).map(agent).collect(),
+            secret: secret.to_owned(),
         })
     }
 
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn three_nodes_lie_ten_ports_apart() {
-        let layout = Layout::new(Path::new("d"), 6570, 3, 2, "process").unwrap();
+        let layout = Layout::new(Path::new("d"), 6570, 3, 2, "process", "the-secret").unwrap();
         let ports: Vec<_> = layout
             .nodes
             .iter()
@@ -224,13 +224,13 @@ mod tests {
 
     #[test]
     fn the_secret_is_not_among_the_arguments() {
-        let layout = Layout::new(Path::new("d"), 6570, 1, 0, "process").unwrap();
+        let layout = Layout::new(Path::new("d"), 6570, 1, 0, "process", "the-secret").unwrap();
         assert!(
             !layout.nodes[0]
                 .member
                 .arguments
                 .join(" ")
-                .contains(defaults::SECRET_ACCESS_KEY)
+                .contains("the-secret")
         );
     }
 
@@ -238,7 +238,7 @@ mod tests {
     fn a_taken_port_is_named() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let failure = Layout::new(Path::new("d"), port, 1, 0, "process")
+        let failure = Layout::new(Path::new("d"), port, 1, 0, "process", "the-secret")
             .unwrap()
             .check_ports()
             .unwrap_err();
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn ports_end_at_65535() {
         assert_eq!(
-            Layout::new(Path::new("d"), 65520, 3, 0, "process")
+            Layout::new(Path::new("d"), 65520, 3, 0, "process", "the-secret")
                 .unwrap_err()
                 .code,
             64

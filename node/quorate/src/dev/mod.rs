@@ -4,6 +4,7 @@ pub(crate) mod child;
 pub(crate) mod cluster;
 pub(crate) mod defaults;
 pub(crate) mod image;
+pub(crate) mod key;
 pub(crate) mod layout;
 pub(crate) mod report;
 pub(crate) mod runtime;

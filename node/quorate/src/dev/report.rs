@@ -70,7 +70,7 @@ impl Report<'_> {
             _ => "calls keep working, another node leads, dev restarts it",
         };
         format!(
-            "{}\n{}\nruntime: {runtime} ({why})\nnetwork: {network}\ndata:    {data}\nkey:     {}, secret {} (the same in every dev, which listens on loopback only)\n\n\
+            "{}\n{}\nruntime: {runtime} ({why})\nnetwork: {network}\ndata:    {data}\nkey:     {}, with its secret in {}\n\n\
              Point AWS tools here:\n  eval \"$({program} env{base_port})\"\n\
              then try:\n  {program} status\n  aws ecs list-tasks\n  \
              kill -9 {kill}    # the leader: {after}\n",
@@ -80,7 +80,7 @@ impl Report<'_> {
             ),
             table(&["AGENT", "PID", "LOG"], agent_rows),
             defaults::ACCESS_KEY_ID,
-            defaults::SECRET_ACCESS_KEY,
+            shown(&super::key::path().unwrap_or_default()),
         )
     }
 }

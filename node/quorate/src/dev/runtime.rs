@@ -1,7 +1,7 @@
 //! Chooses the container runtime for the agents of `quorate dev`, and removes their containers on exit.
 //!
 //! `docker` and `process` are used as given. `auto` takes Docker if an engine answers and accepts the sample's image, which is built from this
-//! executable and its loaded libraries; otherwise it takes processes, and prints the reason.
+//! executable and its loaded libraries; otherwise it runs only the sample, as a process, and prints the reason.
 
 use std::path::Path;
 
@@ -33,40 +33,38 @@ pub(crate) async fn choose(
     program: &Path,
     with_sample: bool,
 ) -> Result<Chosen, Failure> {
-    let config = Config {
-        runtime: wanted,
-        ..Config::default()
+    let processes = |why: String| Chosen {
+        is_docker: false,
+        why,
+        has_image: false,
     };
-    let detected = quorate_agent::detect(&config).await.map_err(|error| {
-        agent_failure(error).next("start a Docker engine, or use --runtime process")
-    })?;
-    let is_docker = detected.choice == RuntimeChoice::Docker;
-    if !is_docker || !with_sample {
-        return Ok(Chosen {
-            is_docker,
-            why: detected.why,
-            has_image: false,
-        });
+    if wanted == RuntimeChoice::Process {
+        return Ok(processes(
+            "selected with --runtime; commands run directly on this machine".to_owned(),
+        ));
     }
-    match make_image(program).await {
-        Ok(()) => Ok(Chosen {
-            is_docker,
-            why: detected.why,
-            has_image: true,
+    match prepare_docker(program, with_sample).await {
+        Ok(version) => Ok(Chosen {
+            is_docker: true,
+            why: format!("Docker engine {version} answers"),
+            has_image: with_sample,
         }),
-        Err(failure) if wanted == RuntimeChoice::Auto => {
-            let why = format!(
-                "{}, but the sample's image could not be imported: {failure}",
-                detected.why
-            );
-            Ok(Chosen {
-                is_docker: false,
-                why,
-                has_image: false,
-            })
-        }
-        Err(failure) => Err(failure),
+        Err(failure) if wanted == RuntimeChoice::Auto => Ok(processes(format!(
+            "only for the sample application; --runtime process allows other commands. Docker is not available: {failure}"
+        ))),
+        Err(failure) => Err(failure.next("start a Docker engine, or use --runtime process")),
     }
+}
+
+/// Returns the engine's version.
+async fn prepare_docker(program: &Path, with_sample: bool) -> Result<String, Failure> {
+    let version = quorate_agent::engine_version(&Config::default())
+        .await
+        .map_err(agent_failure)?;
+    if with_sample {
+        make_image(program).await?;
+    }
+    Ok(version)
 }
 
 async fn make_image(program: &Path) -> Result<(), Failure> {

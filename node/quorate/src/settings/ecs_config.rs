@@ -11,7 +11,8 @@ use super::SettingsError;
 use crate::input_file;
 
 /// Features that Quorate's agent always has, so the value `true` needs no translation.
-const ALWAYS_ON: [&str; 5] = [
+const ALWAYS_ON: [&str; 6] = [
+    "ECS_AWSVPC_BLOCK_IMDS",
     "ECS_ENABLE_TASK_IAM_ROLE",
     "ECS_ENABLE_TASK_IAM_ROLE_NETWORK_HOST",
     "ECS_ENABLE_TASK_ENI",
@@ -117,6 +118,7 @@ fn translate(name: &str, text: &str, settings: &mut Map<String, Value>) -> Resul
             settings.insert("image-cleanup-disk-percent".to_owned(), 100.into());
             ("image-cleanup-age", "876000h".into())
         }
+        "ECS_DISABLE_PRIVILEGED" => ("no-privileged", is_true()?.into()),
         "ECS_INSTANCE_ATTRIBUTES" => ("attributes", json(r#"{"stack": "prod"}"#)?),
         "ECS_ENGINE_AUTH_DATA" => ("registry-auth", text.into()),
         "ECS_RESERVED_PORTS" | "ECS_RESERVED_PORTS_UDP" => {

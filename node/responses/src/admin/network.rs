@@ -17,6 +17,8 @@ responses! {
     pub struct NetworkSettings {
         pub encrypted: bool,
         pub public_addresses: Vec<String>,
+        pub outside_proxies: Vec<String>,
+        pub drill_destinations: Vec<String>,
     }
 
     pub struct NetworkInstance {

@@ -28,7 +28,7 @@ responses! {
         pub deploys: bool,
     }
 
-    /// The request of LaunchService. An existing service keeps its volumes, and each part of its URL that the request omits.
+    /// The request of LaunchService. An existing service keeps whatever the request omits.
     #[serde(deny_unknown_fields)]
     pub struct LaunchRequest {
         pub cluster: Option<String>,
@@ -36,6 +36,12 @@ responses! {
         pub image: String,
         pub command: Vec<String>,
         pub container_port: u16,
+        /// The user did not name the port, so a service that stays with its image's repository keeps its port.
+        pub is_port_guessed: bool,
+        /// The variables and secrets to remove.
+        pub unset: Vec<String>,
+        /// Whatever the request omits returns to its default, except for the volumes and the URL.
+        pub reset: bool,
         pub environment: BTreeMap<String, String>,
         /// Pairs of a `name` and a `valueFrom`.
         pub secrets: Vec<(String, String)>,
@@ -64,9 +70,10 @@ responses! {
         /// `FAMILY:REVISION`.
         pub task_definition: String,
         pub deploys: bool,
+        pub container_port: u16,
         /// Maps container paths to volume names.
         pub volumes: BTreeMap<String, String>,
-        /// What the service loses because the request omits it, such as `the variable MODE`.
+        /// What the service loses through `unset` or `reset`, such as `the variable MODE`.
         pub removed: Vec<String>,
     }
 

@@ -77,13 +77,14 @@ impl Config {
 
     /// A blob directory at `path` that leaves `blob-reserve-mib` of its disk free.
     pub(crate) fn blob_directory(&self, path: PathBuf) -> Directory {
-        Directory::new(Arc::new(Fs), path).with_reserve(
-            self.blob_reserve_mib.saturating_mul(1 << 20),
-            |path| {
-                let disk = rustix::fs::statvfs(path)?;
-                Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
-            },
-        )
+        let reserve = self.blob_reserve_mib.map_or_else(
+            || default_reserve_bytes(&path),
+            |mib| mib.saturating_mul(1 << 20),
+        );
+        Directory::new(Arc::new(Fs), path).with_reserve(reserve, |path| {
+            let disk = rustix::fs::statvfs(path)?;
+            Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+        })
     }
 
     pub(crate) fn blob_settings(&self, connect: Connect) -> Result<Settings, ConfigError> {
@@ -94,4 +95,15 @@ impl Config {
             timing: Timing::default(),
         })
     }
+}
+
+/// Volume backups grow by themselves, so they stop well before the Raft log, the container logs or the tasks run short of space.
+fn default_reserve_bytes(directory: &std::path::Path) -> u64 {
+    const GIB: u64 = 1 << 30;
+    let disk = directory
+        .ancestors()
+        .chain([".".as_ref()])
+        .find_map(|path| rustix::fs::statvfs(path).ok());
+    let size = disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+    (size / 5).clamp(GIB, 20 * GIB)
 }

@@ -13,6 +13,8 @@ const MACHINES_MAX: usize = 10_000;
 pub struct ScalingGroup {
     /// The absolute path of a program, or a URL.
     pub provider: String,
+    /// The bearer token of requests to a URL.
+    pub secret: Option<String>,
     #[serde(default)]
     min: usize,
     max: usize,
@@ -31,12 +33,27 @@ impl ScalingGroup {
     }
 
     pub(super) fn check(&self) -> Result<(), &'static str> {
-        let is_url = self
+        let url = self
             .provider
             .parse::<http::Uri>()
-            .is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")));
-        if !is_url && !self.provider.starts_with('/') {
+            .ok()
+            .filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+        if url.is_none() && !self.provider.starts_with('/') {
             return Err("provider must be the absolute path of a program, or an http or https URL");
+        }
+        if self
+            .secret
+            .as_ref()
+            .is_some_and(|it| it.is_empty() || !it.bytes().all(|byte| byte.is_ascii_graphic()))
+        {
+            return Err("secret must consist of printable ASCII characters, without spaces");
+        }
+        if url.is_some_and(|url| {
+            !is_loopback(&url) && (url.scheme_str() != Some("https") || self.secret.is_none())
+        }) {
+            return Err(
+                "a provider on another machine needs an https URL and a secret, because requests destroy machines and carry join tokens",
+            );
         }
         if self.min > self.max || self.max > MACHINES_MAX {
             return Err("min must be at most max, and max at most 10000");
@@ -45,5 +62,37 @@ impl ScalingGroup {
             return Err("join-timeout must be between 1s and 24h");
         }
         Ok(())
+    }
+}
+
+fn is_loopback(url: &http::Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost"
+        || host
+            .parse::<std::net::IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remote_provider_needs_tls_and_a_secret() {
+        for (provider, secret, is_accepted) in [
+            ("/usr/bin/scale", None, true),
+            ("http://127.0.0.1:8000/scale", None, true),
+            ("http://[::1]/scale", None, true),
+            ("https://machines.example/scale", Some("word"), true),
+            ("https://machines.example/scale", Some("two words"), false),
+            ("https://machines.example/scale", None, false),
+            ("http://machines.example/scale", Some("word"), false),
+        ] {
+            let group: ScalingGroup = serde_json::from_value(
+                serde_json::json!({"provider": provider, "secret": secret, "max": 1}),
+            )
+            .unwrap();
+            assert_eq!(group.check().is_ok(), is_accepted, "{provider} {secret:?}");
+        }
     }
 }

@@ -115,7 +115,7 @@ impl Outside for Machine {
                         &self.groups,
                         &call.group,
                     ) {
-                        Some((_, group)) => provider::call(&group.provider, &call).await,
+                        Some((_, group)) => provider::call(group, &call).await,
                         None => Err(format!(
                             "the leader's setting scaling-groups has no group {}",
                             call.group

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::http::send;
+use crate::config::ScalingGroup;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 const ERROR_MAX_BYTES: usize = 1024;
@@ -18,19 +19,21 @@ const ERROR_MAX_BYTES: usize = 1024;
 const TAIL_BYTES: usize = 256 * 1024;
 const LAST_OUTPUT_WAIT: Duration = Duration::from_secs(1);
 
-/// `provider` is an absolute path or a URL.
-pub(super) async fn call(provider: &str, call: &ProviderCall) -> Result<(), String> {
-    if provider.starts_with('/') {
-        execute(provider, call).await
+pub(super) async fn call(group: &ScalingGroup, call: &ProviderCall) -> Result<(), String> {
+    if group.provider.starts_with('/') {
+        execute(&group.provider, call).await
     } else {
-        post(provider, call).await
+        post(&group.provider, group.secret.as_deref(), call).await
     }
 }
 
-async fn post(url: &str, call: &ProviderCall) -> Result<(), String> {
-    let request = http::Request::post(url)
-        .header(http::header::CONTENT_TYPE, "application/json")
-        .body(Bytes::from(call.request.to_string()));
+async fn post(url: &str, secret: Option<&str>, call: &ProviderCall) -> Result<(), String> {
+    let mut request =
+        http::Request::post(url).header(http::header::CONTENT_TYPE, "application/json");
+    if let Some(secret) = secret {
+        request = request.header(http::header::AUTHORIZATION, format!("Bearer {secret}"));
+    }
+    let request = request.body(Bytes::from(call.request.to_string()));
     match send(request.map_err(|error| error.to_string())?, CALL_TIMEOUT).await? {
         200..300 => Ok(()),
         status => Err(format!("the endpoint answered {status}")),
@@ -140,6 +143,9 @@ mod tests {
                 while !received.ends_with(br#"{"action":"destroy"}"#) {
                     assert_ne!(stream.read_buf(&mut received).await.unwrap(), 0);
                 }
+                assert!(
+                    String::from_utf8_lossy(&received).contains("authorization: Bearer word\r\n")
+                );
                 stream
                     .write_all(
                         format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").as_bytes(),
@@ -147,7 +153,10 @@ mod tests {
                     .await
                     .unwrap();
             };
-            assert_eq!(tokio::join!(post(&url, &call), serve).0, expected);
+            assert_eq!(
+                tokio::join!(post(&url, Some("word"), &call), serve).0,
+                expected
+            );
         }
     }
 }

@@ -17,6 +17,8 @@ use super::{blocking, if_present};
 /// A network file system that hangs must not take all blocking threads.
 const CALLS_MAX: usize = 8;
 const CALL_LIMIT: Duration = Duration::from_secs(60);
+/// Keeps a new destination from being empty. An empty directory is taken for the mount point of a share that is not mounted.
+const MARKER: &str = ".quorate-destination";
 
 pub(super) struct Directory {
     /// The destination's path. Quorate never creates it, because it may be a network share that is not mounted.
@@ -32,8 +34,37 @@ impl Directory {
         }
     }
 
-    /// Runs one of this module's functions on a blocking thread.
+    /// Marks the directory as a destination.
+    pub(super) async fn adopt(&self) -> io::Result<()> {
+        self.call_unchecked(MARKER, |root, path| {
+            check_permanent(root)?;
+            if is_empty(root)? {
+                write(root, path, &[])
+            } else {
+                Ok(())
+            }
+        })
+        .await
+    }
+
+    /// Runs one of this module's functions on a blocking thread, provided that the directory is mounted.
     pub(super) async fn call<T: Send + 'static>(
+        &self,
+        path: &str,
+        work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.call_unchecked(path, |root, path| {
+            if is_empty(root)? {
+                return Err(io::Error::other(
+                    "it is empty, so its share seems not to be mounted; mount the same share on every node, or set the destination again if the share is new",
+                ));
+            }
+            work(root, path)
+        })
+        .await
+    }
+
+    async fn call_unchecked<T: Send + 'static>(
         &self,
         path: &str,
         work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
@@ -66,7 +97,11 @@ impl Directory {
     }
 }
 
-pub(super) fn check_permanent(root: &Path) -> io::Result<()> {
+fn is_empty(root: &Path) -> io::Result<bool> {
+    Ok(fs::read_dir(root)?.next().is_none())
+}
+
+fn check_permanent(root: &Path) -> io::Result<()> {
     let root = root.canonicalize()?;
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let containing = mounts.lines().filter_map(|line| {
@@ -144,5 +179,28 @@ pub(super) fn remove(root: &Path, path: &str) -> io::Result<bool> {
     match if_present(fs::remove_file(root.join(path))) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
         other => other.map(|_| true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unmounted_share_gets_no_file() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = Directory::new(root.path().to_owned());
+        let store = || directory.call("a/b", |root, path| write(root, path, b"data"));
+        assert!(
+            store()
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("not to be mounted")
+        );
+        assert!(is_empty(root.path()).unwrap());
+        directory.adopt().await.unwrap();
+        store().await.unwrap();
+        assert_eq!(fs::read(root.path().join("a/b")).unwrap(), b"data");
     }
 }

@@ -205,14 +205,11 @@ impl Store {
         Ok(newest)
     }
 
-    /// Fails for a directory that systemd deletes when this node stops.
-    pub(crate) async fn check_permanent(&self) -> io::Result<()> {
+    /// Prepares a new destination. Fails for a directory that systemd deletes when this node stops.
+    pub(crate) async fn adopt(&self) -> io::Result<()> {
         match &self.0 {
             Kind::Bucket(_) => Ok(()),
-            Kind::Directory(it) => {
-                it.call("", |root, _| directory::check_permanent(root))
-                    .await
-            }
+            Kind::Directory(it) => it.adopt().await,
         }
     }
 

@@ -131,7 +131,7 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
     restore_state(
         load(backup, &target.key_file)?,
         target,
-        false,
+        None,
         Changes::default(),
     )
 }
@@ -161,16 +161,18 @@ impl Target {
     }
 }
 
-/// Restores a backup that has been read. The new cluster applies `changes` before it does anything else.
+/// Restores a backup that has been read. The new cluster applies `changes` before it does anything else. With
+/// `drill_destinations`, it is a drill whose tasks may reach those ranges.
 ///
 /// # Errors
 /// [`RestoreError`].
 pub fn restore_state(
     (about, state, digest): Loaded,
     target: &Target,
-    is_drill: bool,
-    changes: Changes,
+    drill_destinations: Option<&[ipnet::Ipv4Net]>,
+    mut changes: Changes,
 ) -> Result<Restored, RestoreError> {
+    let is_drill = drill_destinations.is_some();
     let data_dir = &target.data_dir;
     let unusable = |source| target.unusable(source);
     target.check()?;
@@ -182,6 +184,9 @@ pub fn restore_state(
         if is_drill { Mode::Drill } else { Mode::Standby },
         clock::wall(),
     );
+    if let Some(destinations) = drill_destinations {
+        quorate_api::restoration::configure_drill(&state, destinations, &mut changes);
+    }
     commands.extend((!changes.is_empty()).then(|| changes.into_command()));
     let node = node(&about, target)?;
     // The state records each node's store id, and refuses another store under the same node id. The old disk is not part of the

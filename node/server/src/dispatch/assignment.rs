@@ -303,16 +303,28 @@ fn task_options(state: &State, task: &Task, of_definition: &str) -> String {
 /// The container's options, with the environment files of its override if there are any.
 fn options_json(features: &ContainerFeatures, overrides: &Overrides, name: &str) -> String {
     let mut all = overrides.container_overrides.iter();
-    let Some(change) =
-        all.find(|one| one.name.as_deref() == Some(name) && !one.environment_files.is_empty())
+    let Some(change) = all
+        .find(|one| one.name.as_deref() == Some(name))
+        .filter(|_| !features.json.is_empty() || overrides.has_environment_files())
     else {
         return features.json.clone();
     };
     let mut options: Map<String, Value> = serde_json::from_str(&features.json).unwrap_or_default();
-    options.insert(
-        "environmentFiles".into(),
-        change.environment_files.clone().into(),
-    );
+    if !change.environment_files.is_empty() {
+        options.insert(
+            "environmentFiles".into(),
+            change.environment_files.clone().into(),
+        );
+    }
+    // A variable from an env_file is a secret. The agent would let it win over the override.
+    if let Some(Value::Array(secrets)) = options.get_mut("secrets") {
+        secrets.retain(|secret| {
+            change
+                .environment
+                .iter()
+                .all(|variable| secret["name"] != variable.name)
+        });
+    }
     Value::Object(options).to_string()
 }
 

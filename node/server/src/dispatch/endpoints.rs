@@ -8,8 +8,10 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_api::keychain::Keychain;
 use quorate_core::State;
+use quorate_core::documents::Protocol;
 use quorate_core::ids::InstanceId;
-use quorate_core::network::{Endpoint, EndpointTable, Entry, Host, Key, Rule};
+use quorate_core::network::{Acl, Endpoint, EndpointTable, Entry, Host, Key, Rule};
+use quorate_core::state::HostPort;
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
 use quorate_raft::Consensus;
@@ -128,8 +130,12 @@ impl<'a> Viewer<'a> {
         }
     }
 
-    fn sees(&self, key: &Key) -> bool {
-        !(self.lacks_key && matches!(key, Key::Host(other) if *other != self.instance))
+    fn sees(&self, key: &Key, entry: Option<&Entry>) -> bool {
+        match (key, entry) {
+            (Key::Host(other), _) => !self.lacks_key || *other == self.instance,
+            (_, Some(Entry::GuardedPorts(instance, _))) => *instance == self.instance,
+            _ => true,
+        }
     }
 }
 
@@ -149,8 +155,8 @@ fn updates(
     let mut bytes = 0;
     for entry in table
         .changes_since(sent.unwrap_or(&empty))
-        .filter(|(key, _)| viewer.sees(key))
-        .map(|change| encode(change, viewer.site, keychain))
+        .filter(|(key, entry)| viewer.sees(key, *entry))
+        .map(|change| encode(change, viewer, keychain))
     {
         if bytes > PIECE_BYTES {
             full.push(wire::TableUpdate {
@@ -168,15 +174,17 @@ fn updates(
 
 fn encode(
     (key, entry): (&Key, Option<&Entry>),
-    site: &str,
+    viewer: &Viewer<'_>,
     keychain: Option<&Keychain>,
 ) -> wire::TableEntry {
+    let site = viewer.site;
     let value = entry.cloned().map(|entry| match entry {
         Entry::Host(one) => Value::Host(host(one, site)),
         Entry::Interface {
             task,
             address,
             subnet,
+            vpc,
             groups,
             replica_of,
             private_ports,
@@ -184,6 +192,7 @@ fn encode(
             task_id: task.to_string(),
             address: address.into(),
             subnet_id: subnet,
+            vpc_id: vpc,
             groups,
             replica_of: replica_of.map(|it| it.to_string()).unwrap_or_default(),
             private_ports: private_ports.into_iter().map(u32::from).collect(),
@@ -199,22 +208,27 @@ fn encode(
             is_routed,
         }),
         Entry::Endpoint(one) => Value::Endpoint(endpoint(one, site)),
-        Entry::Name(name) => Value::Name(wire::Name {
-            service: name.service,
-            name: name.name,
-            a_ttl_s: name.a_ttl_s,
-            srv_ttl_s: name.srv_ttl_s,
-            answers_max: name.answers_max,
-            is_default: name.is_default,
-            stable_address: name.stable_address.map_or(0, u32::from),
-            aliases: name.aliases,
-        }),
+        Entry::Name(one) => Value::Name(name(one)),
         Entry::Zone(name) => Value::Zone(name),
         Entry::Rule(one) => Value::Rule(rule(one)),
+        Entry::Acl(one) => Value::Acl(acl(one)),
+        Entry::Peering(requester_vpc_id, accepter_vpc_id) => Value::Peering(wire::Peering {
+            requester_vpc_id,
+            accepter_vpc_id,
+        }),
+        Entry::GuardedPorts(_, ports) => Value::GuardedPorts(guarded_ports(&ports)),
+        Entry::Perimeter {
+            outside_proxies,
+            confinement,
+        } => Value::Perimeter(wire::Perimeter {
+            outside_proxies: outside_proxies.into_iter().map(Into::into).collect(),
+            is_confined: confinement.is_some(),
+            allowed_destinations: confinement.into_iter().flatten().map(Into::into).collect(),
+        }),
         Entry::CheckRound(round) => Value::CheckRound(round),
         Entry::Record(kind, body) => balancing::record(&kind, &body),
-        Entry::Certificate { row, is_used } => {
-            balancing::certificate(&row, keychain.filter(|_| is_used))
+        Entry::Certificate { row, holders } => {
+            balancing::certificate(&row, keychain.filter(|_| holders.include(viewer.instance)))
         }
         Entry::Ingress(one) => balancing::ingress(one, site),
         Entry::Targets(owner, targets) => balancing::targets(owner, targets, site),
@@ -289,5 +303,40 @@ fn rule(rule: Rule) -> wire::Rule {
         cidr: rule.cidr.map(Into::into),
         labels: rule.labels,
         includes_instances: rule.includes_instances,
+    }
+}
+
+fn name(name: quorate_core::network::Name) -> wire::Name {
+    wire::Name {
+        service: name.service,
+        name: name.name,
+        a_ttl_s: name.a_ttl_s,
+        srv_ttl_s: name.srv_ttl_s,
+        answers_max: name.answers_max,
+        is_default: name.is_default,
+        stable_address: name.stable_address.map_or(0, u32::from),
+        aliases: name.aliases,
+    }
+}
+
+fn acl(acl: Acl) -> wire::Acl {
+    let entries = acl.entries.into_iter().map(|entry| wire::AclEntry {
+        rule: Some(rule(entry.rule)),
+        is_allowed: entry.is_allowed,
+    });
+    wire::Acl {
+        subnet_id: acl.subnet,
+        entries: entries.collect(),
+    }
+}
+
+fn guarded_ports(ports: &[HostPort]) -> wire::GuardedPorts {
+    let of = |protocol| {
+        let matching = ports.iter().filter(|it| it.protocol == protocol);
+        matching.map(|it| it.port.into()).collect()
+    };
+    wire::GuardedPorts {
+        tcp: of(Protocol::Tcp),
+        udp: of(Protocol::Udp),
     }
 }

@@ -2,7 +2,7 @@
 
 use quorate_api::keychain::Keychain;
 use quorate_api::security::{INGRESS_REFUSED, Machine, has_key};
-use quorate_core::balancing::INGRESS_ATTRIBUTE;
+use quorate_core::balancing::{INGRESS_ATTRIBUTE, INGRESS_DENIED_ATTRIBUTE};
 use quorate_core::command::NewInstance;
 use quorate_core::documents::definition::features::SECRET_CAPABILITIES;
 use quorate_core::documents::definition::privileges::TASK_ROLE_CAPABILITY;
@@ -70,8 +70,10 @@ pub(super) fn bind(new: &mut NewInstance, key: Option<&str>, state: &State) -> R
         new.attributes
             .insert(INGRESS_REFUSED.to_owned(), String::new());
     }
-    // A relay reads the traffic of other sites, as a load balancer does.
     if machine.is_ingress_denied {
+        new.attributes
+            .insert(INGRESS_DENIED_ATTRIBUTE.to_owned(), String::new());
+        // A relay reads the traffic of other sites, as a load balancer does.
         new.attributes
             .insert(RELAY_ATTRIBUTE.to_owned(), "false".to_owned());
     }

@@ -138,6 +138,7 @@ pub(super) fn volume_orders(state: &State, instance: InstanceId) -> Option<wire:
         let has_data = instance.is_current(copy) && instance.sticky_volumes[&copy.name].has_data;
         copy.status == CopyStatus::Present
             && (has_data
+                || copy.mark.is_some_and(|mark| mark.is_written)
                 || copy.is_partial
                 || state.is_undecided(instance, copy)
                 || state.may_be_rejoined_copy(instance, copy))

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// Time for every instance to drop a task from DNS.
 const WITHDRAWAL: Duration = Duration::from_secs(1);
-const NO_WIREGUARD: &str = "the task network is encrypted, and this machine has no WireGuard or its agent is outdated; upgrade the agent, and use Linux 5.6 or newer or install wireguard-go";
+const NO_WIREGUARD: &str = "the task network is encrypted, and this machine has no WireGuard or its agent is outdated; upgrade the agent, and use Linux 5.6 or newer or install wireguard-go. On a trusted LAN, run: quorate network configure --no-encrypt";
 const KEY_TAKEN: &str = "another instance has this machine's WireGuard key; delete the file wireguard.key in the agent's data directory, and restart the agent";
 
 /// Adds an agent's offer to join the task network to its registration. If the offer is declined, adds the reason as an attribute instead.

@@ -32,7 +32,7 @@ use super::protocol::{
 use super::request_head::origin;
 use super::response_body::ResponseBody;
 use super::{Handler, HttpConfig, KeyFinder, principal, registry, subscribers, targets};
-use crate::gateway::{Answer, Call, Gateway, Service};
+use crate::gateway::{Answer, Call, Gateway, Principal, Service};
 use crate::security::{AuditRecord, Limiter, Security};
 use crate::{clock, entropy};
 
@@ -301,9 +301,14 @@ impl ApiService {
                 .query()
                 .filter(|it| is_backup && it.starts_with("blob="))
             {
-                Box::pin(self.send_blob(query)).await
+                Box::pin(self.send_blob(query))
+                    .await
+                    .map(|it| self.until_revoked(it, &call.principal))
             } else if is_backup {
-                self.backups.send(deadline).await
+                self.backups
+                    .send(deadline)
+                    .await
+                    .map(|it| self.until_revoked(it, &call.principal))
             } else {
                 let refused = Arc::clone(self).until_refused(parts.clone(), call);
                 self.events.stream(parts, deadline, refused).await
@@ -320,6 +325,25 @@ impl ApiService {
                 WireFormat::Json.render(None, None, answer, request_id, now())
             }
         }
+    }
+
+    /// Cuts a download off when its credentials are revoked. The client notices that the content is incomplete.
+    pub(super) fn until_revoked(
+        &self,
+        response: Response<ResponseBody>,
+        by: &Principal,
+    ) -> Response<ResponseBody> {
+        let Some(consensus) = self.gateway.as_ref().map(|it| it.consensus().clone()) else {
+            return response;
+        };
+        let credential = quorate_api::access::Credential::of(
+            &consensus.state(),
+            &by.arn,
+            &by.access_key_id,
+            &by.context,
+        );
+        let revoked = crate::revocation::until_revoked(consensus, credential);
+        response.map(|body| ResponseBody::Until(Box::new(body), Box::pin(revoked)))
     }
 
     /// Repeats the checks that allowed a stream until one fails. The reader learns the reason when it connects again.

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::{mpsc, oneshot};
@@ -17,6 +18,8 @@ pub(super) enum ResponseBody {
     Whole(Full<Bytes>),
     /// A body that is sent as it is produced.
     Stream(Streaming),
+    /// A body that is cut off when the future completes.
+    Until(Box<Self>, BoxFuture<'static, ()>),
 }
 
 /// A streamed body, which its own task produces. Dropping the body aborts the task.
@@ -30,11 +33,11 @@ pub(super) struct Streaming {
 impl ResponseBody {
     /// Keeps the connection marked as busy while the response streams.
     pub(super) fn hold(&mut self, busy: Busy) {
-        if let Self::Stream(Streaming { keep, .. }) = self
-            && let Some(keep) = keep.take()
-        {
+        match self {
+            Self::Whole(_) => {}
             // The stream may be over by now.
-            let _ = keep.send(busy);
+            Self::Stream(stream) => drop(stream.keep.take().map(|keep| keep.send(busy))),
+            Self::Until(body, _) => body.hold(busy),
         }
     }
 }
@@ -59,20 +62,24 @@ impl Body for ResponseBody {
                 let polled = stream.frames.poll_recv(cx);
                 polled.map(|frame| frame.map(|bytes| Ok(Frame::data(bytes))))
             }
+            Self::Until(body, end) => match end.as_mut().poll(cx) {
+                Poll::Ready(()) => Poll::Ready(None),
+                Poll::Pending => Pin::new(&mut **body).poll_frame(cx),
+            },
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Whole(whole) => whole.is_end_stream(),
-            Self::Stream(_) => false,
+            Self::Stream(_) | Self::Until(..) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Whole(whole) => whole.size_hint(),
-            Self::Stream(_) => SizeHint::default(),
+            Self::Stream(_) | Self::Until(..) => SizeHint::default(),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, FutureExt as _};
 use parking_lot::Mutex;
 use quorate_api::ecs::execute::Grant;
 use quorate_core::StateVersion;
@@ -33,6 +34,9 @@ const REPEAT_EVERY: Duration = Duration::from_millis(500);
 const DISCONNECTED_MS_MAX: u64 = 15_000;
 const LIVENESS_POLL: Duration = Duration::from_secs(2);
 
+const REVOKED: &str =
+    "the session was ended, because its user signed out or its credentials were revoked";
+
 /// The node's end of the stream to an agent. Dropping it ends the session.
 pub(crate) struct Session {
     pub(crate) input: SessionInput,
@@ -45,6 +49,7 @@ pub(crate) struct SessionOutput {
     monitor: Arc<Monitor>,
     /// The session's request, which is needed to cancel it. `None` once the agent has sent its last frame.
     unfinished: Option<SessionRequest>,
+    revoked: BoxFuture<'static, ()>,
 }
 
 /// The streams of an agent's `Attach` call.
@@ -69,7 +74,12 @@ impl SessionOutput {
     /// The agent's next frame. The last frame is an exit code or an error.
     pub(crate) async fn next(&mut self) -> Body {
         let frame = loop {
-            match timeout(LIVENESS_POLL, self.frames.message()).await {
+            let received = tokio::select! {
+                biased;
+                () = &mut self.revoked => return Body::Error(REVOKED.to_owned()),
+                received = timeout(LIVENESS_POLL, self.frames.message()) => received,
+            };
+            match received {
                 Ok(frame) => break frame.ok().flatten(),
                 // A machine that loses power closes no connection.
                 Err(_) if self.is_agent_gone() => break None,
@@ -218,6 +228,16 @@ impl Monitor {
             token,
             self.consensus.clock().wall(),
         )
+        .filter(|grant| {
+            !grant
+                .credential
+                .is_revoked(&self.consensus.state(), self.consensus.clock().wall())
+        })
+    }
+
+    /// Completes when the credentials that obtained the grant are revoked.
+    pub(crate) fn until_revoked(&self, grant: &Grant) -> impl Future<Output = ()> + use<> {
+        crate::revocation::until_revoked(self.consensus.clone(), grant.credential.clone())
     }
 
     /// Asks the task's agent to attach, and waits until it does. The error text is shown to the user.
@@ -278,6 +298,7 @@ impl Monitor {
                 frames,
                 monitor: Arc::clone(self),
                 unfinished: Some(request),
+                revoked: self.until_revoked(grant).fuse().boxed(),
             },
         });
         session.ok_or_else(|| match was_passed {

@@ -272,11 +272,11 @@ impl Registry {
             .authorized(operation, request, destinations::to_check)?;
         let attempt = async {
             let store = self.destinations.open(&address)?;
-            store.folders("").await?;
-            store.check_permanent().await?;
             if self.consensus.state().mode() == Mode::Drill {
-                return Ok(None);
+                return store.folders("").await.map(|_| None);
             }
+            store.adopt().await?;
+            store.folders("").await?;
             let name = format!(".quorate-check-{:x}", crate::entropy::number());
             store.write(&name, Bytes::new()).await?;
             store.remove(&name).await.map(Some)

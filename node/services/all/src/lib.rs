@@ -17,6 +17,7 @@ mod express;
 pub mod fis;
 mod ingress;
 pub mod launch;
+pub mod migration;
 pub mod projects;
 mod registry;
 pub mod restoration;

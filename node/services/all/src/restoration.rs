@@ -1,5 +1,6 @@
 //! The first log entry of a restored cluster, and the steps by which that cluster takes the place of the original.
 
+use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
 use quorate_core::events::FleetEvent;
 use quorate_core::ids::InstanceId;
@@ -8,6 +9,7 @@ use quorate_core::state::InstanceStatus;
 use quorate_core::{Command, Millis, State, StateVersion};
 use quorate_resources::Empty;
 use quorate_resources::sites::NetworkConfiguration;
+use quorate_services_automation::automation::runs::{self, Run};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_ecs::fleet::hooks::HookRun;
@@ -38,10 +40,8 @@ pub fn first_commands(state: &State, mode: Mode, now: Millis) -> Vec<Command> {
     end_rolls(state, &mut changes, &mut commands);
     end_scaling(state, &mut changes, &mut commands);
     commands.extend(crate::fis::end_after_restore(state, now));
-    tokens::revoke_single_use(state, &mut changes);
-    if mode == Mode::Drill {
-        forget_public_addresses(state, &mut changes);
-    }
+    tokens::revoke_open(state, &mut changes);
+    end_pending_runs(state, now, &mut changes);
     commands.push(changes.into_command());
 
     // Otherwise the drill's DNS and balancers would lead to the original's tasks.
@@ -55,13 +55,18 @@ pub fn first_commands(state: &State, mode: Mode, now: Millis) -> Vec<Command> {
     commands
 }
 
-/// The public addresses lead to the original cluster, so a drill must not send agents there.
-fn forget_public_addresses(state: &State, changes: &mut Changes) {
-    if let Some(mut network) = Record::<NetworkConfiguration>::get(state, NetworkConfiguration::ID)
-    {
-        network.data.public_addresses.clear();
-        changes.put(&network);
-    }
+/// Sets the outside ranges that a new drill may reach. The public addresses lead to the original cluster, so the drill forgets them.
+pub fn configure_drill(state: &State, destinations: &[Ipv4Net], changes: &mut Changes) {
+    let configuration = NetworkConfiguration {
+        public_addresses: Vec::new(),
+        drill_destinations: destinations.iter().map(Ipv4Net::trunc).collect(),
+        ..state.network_configuration()
+    };
+    changes.put(&Record::upsert(
+        state,
+        NetworkConfiguration::ID,
+        configuration,
+    ));
 }
 
 fn next_restoration(state: &State, mode: Mode, now: Millis) -> Restoration {
@@ -104,6 +109,20 @@ fn end_volume_jobs(state: &State, now: Millis, changes: &mut Changes) {
         off_site.data.requested_at = None;
         off_site.data.attempted_at = None;
         changes.put(&off_site);
+    }
+}
+
+fn end_pending_runs(state: &State, now: Millis, changes: &mut Changes) {
+    for mut run in
+        Record::<Run>::list(state, "").filter(|it| it.data.status == runs::Status::Pending)
+    {
+        Run::finish(
+            &mut run,
+            now,
+            runs::Status::Missed,
+            format!("{REASON}, so the original cluster may have started this run"),
+        );
+        changes.put(&run);
     }
 }
 

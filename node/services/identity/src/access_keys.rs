@@ -12,7 +12,7 @@ use quorate_responses::admin;
 use quorate_services_base::context::json_body;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_base::entropy;
-use quorate_services_base::identity::rows::EntityKind;
+use quorate_services_base::identity::rows::{ADMINISTRATOR, EntityKind};
 pub use quorate_services_base::identity::user_id;
 use quorate_services_base::identity::{ID_ALPHABET, is_iam_name};
 use serde::Deserialize;
@@ -35,8 +35,10 @@ struct AccessKeyRequest {
     access_key_id: String,
     user_name: Option<String>,
     status: String,
-    /// If set, the user must exist in IAM, so that the call cannot create an administrator.
+    /// If set, the user must exist, so that the call cannot create an administrator.
     requires_user: bool,
+    /// If set, the user must be an administrator, or become one with this key.
+    requires_administrator: bool,
 }
 
 /// Generates a random key id and secret.
@@ -59,11 +61,32 @@ pub fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: AccessKeyRequest = input.read()?;
     let user = asked.user_name.unwrap_or_default();
     check_user(&user)?;
-    if asked.requires_user && !has_row(cx, &user) {
+    if asked.requires_user
+        && !has_row(cx, &user)
+        && cx
+            .state
+            .access_keys()
+            .all(|key| key.user != user || key.is_limited)
+    {
         return Err(Exception::new(
             Kind::ResourceNotFound,
-            format!("The user {user} does not exist."),
+            format!(
+                "The user {user} does not exist. To create the user, choose the rights with --admin, --deployer, --read-only or --cluster."
+            ),
         ));
+    }
+    let stored = EntityKind::User.get(cx.state, &user);
+    if asked.requires_administrator
+        && stored.is_some_and(|it| {
+            !it.data
+                .attached
+                .iter()
+                .any(|policy| policy == ADMINISTRATOR)
+        })
+    {
+        return Err(Exception::invalid_parameter(format!(
+            "The user {user} exists, and is not an administrator. Choose another name. To add a key with the user's current rights, omit --admin."
+        )));
     }
     Ok(creation(cx, user))
 }

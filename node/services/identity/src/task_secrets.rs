@@ -6,6 +6,7 @@ use quorate_services_base::access::Need;
 use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::keychain::Keychain;
 
+use crate::kms::decryption::Protected;
 use crate::{secrets, ssm};
 
 /// The prefix by which Parameter Store refers to Secrets Manager.
@@ -37,6 +38,15 @@ pub(crate) fn need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need
     }
 }
 
+/// What [`resolve`] reads, as a value under a KMS key.
+pub(crate) fn protected(state: &State, arn_scope: &ArnScope, reference: &str) -> Option<Protected> {
+    let reference = &AccountAliases::of(state, arn_scope).resolve(reference);
+    match in_secrets_manager(state, arn_scope, reference) {
+        Some(reference) => secrets::rows::protected_by_reference(state, arn_scope, reference),
+        None => ssm::rows::protected_by_reference(state, arn_scope, reference),
+    }
+}
+
 /// The permission to read a secret, with the condition keys of the equivalent `GetSecretValue` call.
 fn secret_need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
     let (id, options) = secrets::split_reference(reference);
@@ -64,7 +74,9 @@ pub fn needs_at_launch(state: &State, arn_scope: &ArnScope, reference: &str) -> 
         && (secrets::exists(state, reference) || !ssm::exists(state, arn_scope, reference));
     let later = may_change.then(|| secret_need(state, arn_scope, reference));
     // A launch creates no secret, so a missing secret would not become the caller's.
-    let needs = [now].into_iter().chain(later);
+    let decryption =
+        protected(state, arn_scope, reference).and_then(|it| it.need(state, arn_scope));
+    let needs = [now].into_iter().chain(later).chain(decryption);
     needs
         .map(|need| Need {
             is_absent: false,

@@ -157,9 +157,6 @@ resource "aws_autoscaling_group" "machines" {
     id      = aws_launch_template.machines.id
     version = aws_launch_template.machines.latest_version
   }
-  instance_refresh {
-    strategy = "Rolling"
-  }
   tag {
     key                 = "AmazonECSManaged"
     value               = var.stage

@@ -296,6 +296,7 @@ impl Host {
             ("quorate.capability.volume-backups", ""),
             ("quorate.runtime", "simulated"),
             ("ecs.capability.task-eni", ""),
+            (quorate_resources::sites::UNFILTERED_ATTRIBUTE, ""),
             (&format!("quorate.hook.{HOOK}"), ""),
             (
                 "quorate.address",

@@ -277,21 +277,51 @@ async fn start_scenario(cluster: &Cluster, api: &Arc<ClientApi>) -> Result<(), F
     Ok(())
 }
 
-/// Waits for the first successful write, which creates the ECS cluster that instances register in.
+/// Creates the ECS cluster that instances register in, and the subnet of `awsvpc` tasks.
 async fn wait_for_bootstrap(api: &ClientApi) -> Result<(), Failure> {
+    create(
+        api,
+        "ecs",
+        "CreateCluster",
+        json!({"clusterName": "default"}),
+    )
+    .await?;
+    create(
+        api,
+        "quorate",
+        "CreateNetworkResource",
+        json!({"id": "vpc-1"}),
+    )
+    .await?;
+    create(
+        api,
+        "quorate",
+        "CreateNetworkResource",
+        json!({"id": "subnet-1", "vpcId": "vpc-1"}),
+    )
+    .await
+}
+
+/// Repeats a call until its resource exists.
+async fn create(
+    api: &ClientApi,
+    service: &'static str,
+    operation: &'static str,
+    body: serde_json::Value,
+) -> Result<(), Failure> {
     let deadline = Instant::now() + BOOTSTRAP_TIMEOUT;
     loop {
         for node in api.nodes() {
             let call = Call {
                 client: 0,
                 node,
-                service: "ecs",
-                operation: "CreateCluster",
-                body: json!({"clusterName": "default"}),
+                service,
+                operation,
+                body: body.clone(),
                 time_limit: Duration::from_secs(2),
             };
             if let Outcome::Answered(answer) = api.call(call).await
-                && answer.status == 200
+                && (answer.status == 200 || answer.body.to_string().contains("exists already"))
             {
                 return Ok(());
             }
@@ -299,7 +329,7 @@ async fn wait_for_bootstrap(api: &ClientApi) -> Result<(), Failure> {
         if Instant::now() > deadline {
             return Err(failure(
                 "founding",
-                "no node answered the first call in time",
+                &format!("no node answered {operation} in time"),
             ));
         }
         sleep(POLL_INTERVAL).await;

@@ -109,20 +109,16 @@ pub(super) async fn set_up(hosts: &mut Hosts, rounds: usize) -> Result<Vec<Figur
             .then_some(())
     })
     .await;
-    let publishing = |agent| {
-        let mut input = hosts.launch("own", agent, None);
-        input["networkConfiguration"] =
-            json!({"awsvpcConfiguration": {"subnets": ["subnet-unknown"]}});
-        input
-    };
+    hosts
+        .register("bridged", "bridge", crate::hosts::SERVER, json!({}))
+        .await;
     let inputs = [
-        publishing("a3"),
-        publishing("a1"),
+        hosts.launch("bridged", "a3", None),
         hosts.launch("own", "a1", Some("app")),
     ];
     let mut samples = Vec::new();
     for _ in 0..rounds * 2 {
-        let mut sample = [0.0; 3];
+        let mut sample = [0.0; 2];
         for (input, took) in inputs.iter().zip(&mut sample) {
             let arns = [hosts.run(input.clone()).await];
             let task = ecs.running(&arns).await.remove(0);
@@ -140,7 +136,6 @@ pub(super) async fn set_up(hosts: &mut Hosts, rounds: usize) -> Result<Vec<Figur
             median(samples.iter().map(|sample| sample[0])),
             "ms",
         ),
-        Figure::new("added by an address beside published ports", added(1), "ms").at_most(100.0),
-        Figure::new("added by an address and a security group", added(2), "ms").at_most(100.0),
+        Figure::new("added by an address and a security group", added(1), "ms").at_most(100.0),
     ])
 }

@@ -285,7 +285,7 @@ async fn slow_an_alias_wins_over_a_search_domain_and_passes_over_a_failing_task(
         .register("own", "awsvpc", &format!("{script}; {SERVER}"), more)
         .await;
     let service = json!({
-        "taskDefinition": "own", "networkConfiguration": {"awsvpcConfiguration": {"subnets": ["subnet-of-aws"]}},
+        "taskDefinition": "own", "networkConfiguration": ecs.network().await,
         "serviceConnectConfiguration": {"enabled": true, "namespace": "shop.local", "services": [{"portName": "http", "clientAliases": [{"port": 80, "dnsName": "api"}]}]},
     });
     let task = hosts.serve("api", service).await;

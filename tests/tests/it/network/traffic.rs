@@ -125,20 +125,13 @@ fn sources_cannot_be_forged(
 }
 
 async fn every_mode_resolves_and_is_resolved(Shop { hosts, app, .. }: &Shop) {
-    let mut legacy = hosts.launch("own", "a3", None);
-    legacy["networkConfiguration"] =
-        json!({"awsvpcConfiguration": {"subnets": ["subnet-unknown"]}});
     for mode in ["bridge", "host"] {
         hosts.register(mode, mode, SERVER, json!({})).await;
     }
-    let (bridge, host, legacy) = tokio::join!(
+    let (bridge, host) = tokio::join!(
         hosts.serve("bridge", hosts.launch("bridge", "a1", None)),
         hosts.serve("host", hosts.launch("host", "a3", None)),
-        hosts.serve("legacy", legacy)
     );
-    for task in [&bridge, &host, &legacy] {
-        until_reached(hosts, task, "legacy.default.internal").await;
-    }
     for task in [&bridge, &host] {
         until_reached(hosts, task, "db.shop.local").await;
     }
@@ -161,15 +154,5 @@ async fn every_mode_resolves_and_is_resolved(Shop { hosts, app, .. }: &Shop) {
             )
             .unwrap(),
         "hello"
-    );
-    let published = format!(
-        "wget -qO- http://{}:{}/",
-        hosts.cluster.machine("a3").unwrap().address,
-        port(&legacy)
-    );
-    assert_eq!(
-        hosts.on(CLIENTS, &format!("busybox {published}")).unwrap(),
-        "hello",
-        "an unknown subnet keeps its published port"
     );
 }

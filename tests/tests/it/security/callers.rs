@@ -291,7 +291,7 @@ async fn routes(site: &Site, nodes: &[&str], task: &str) {
         "none".to_owned(),
         key("reader", &["--read-only"]),
         key("team", &["--cluster", "own"]),
-        key("second-admin", &[]),
+        key("second-admin", &["--admin"]),
     ];
     let team: Vec<_> = callers[2].rsplit([':', '=']).collect();
     let team = site.operator.with(vec![

@@ -34,6 +34,9 @@ async fn docker_cluster(adjust: impl FnOnce(&mut ClusterOptions)) -> TestCluster
         options.runtime = Runtime::Docker;
         options.node_arguments = words(&["--healthy-after", "1s"]);
         adjust(options);
+        options
+            .agent_arguments
+            .push("--unfiltered-awsvpc".to_owned());
     })
     .await
 }
@@ -56,7 +59,7 @@ fn container(name: &str, script: &str, more: Value) -> Value {
 async fn start(ecs: &Ecs, definition: Value) -> String {
     let mut body = json!({"taskDefinition": "test"});
     if definition["networkMode"] == "awsvpc" {
-        body["networkConfiguration"] = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
+        body["networkConfiguration"] = ecs.network().await;
     }
     ecs.call(
         "RegisterTaskDefinition",

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use quorate_resources::extensions::{ARGUMENT_PREFIX, argument_reference};
+
 use super::api::{
     ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig, Mount, ResourcesUlimits,
 };
@@ -82,7 +84,7 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
         .resolver
         .filter(|_| !options.disable_networking && spec.network != NetworkMode::None);
     let mut host_config = host_config(spec, prepared);
-    host_config.port_bindings = Some(network::bindings(ports));
+    host_config.port_bindings = Some(network::bindings(ports, None));
     host_config.sysctls = sysctls(
         options
             .system_controls
@@ -104,20 +106,28 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
         host_config.dns_search = non_empty(&options.dns_search_domains);
         host_config.extra_hosts = extra_hosts(&options.extra_hosts);
     }
-    let environment = spec.full_environment().into_iter();
+    let (arguments, environment): (Vec<_>, Vec<_>) = spec
+        .full_environment()
+        .into_iter()
+        .partition(|(name, _)| name.starts_with(ARGUMENT_PREFIX));
+    let health_check = spec.health_check.clone().map(|mut check| {
+        check.command = with_arguments(&check.command, &arguments);
+        check
+    });
     ContainerCreateBody {
         hostname: non_blank(&spec.hostname).filter(|_| !joins),
         user: non_blank(&spec.user),
         working_dir: non_blank(&spec.working_directory),
         image: Some(spec.image.clone()),
-        entrypoint: non_empty(&spec.entry_point).or(options
+        entrypoint: non_empty(&with_arguments(&spec.entry_point, &arguments)).or(options
             .extensions
             .clears_entry_point
             .then(|| vec![String::new()])),
         stop_signal: non_blank(&options.extensions.stop_signal),
-        cmd: non_empty(&spec.command),
+        cmd: non_empty(&with_arguments(&spec.command, &arguments)),
         env: Some(
             environment
+                .iter()
                 .map(|(name, value)| format!("{name}={value}"))
                 .collect(),
         ),
@@ -125,13 +135,24 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
         tty: Some(options.pseudo_terminal),
         exposed_ports: Some(ports.iter().map(Port::to_string).collect()),
         labels: Some(labels::labels(spec)),
-        healthcheck: Some(health::extended(
-            spec.health_check.as_ref(),
-            &options.extensions,
-        )),
+        healthcheck: Some(health::extended(health_check.as_ref(), &options.extensions)),
         host_config: Some(host_config),
         ..Default::default()
     }
+}
+
+/// Replaces each word that refers to one of the secret `arguments` with the secret's value.
+fn with_arguments(words: &[String], arguments: &[(String, String)]) -> Vec<String> {
+    let value = |word: &String| {
+        arguments
+            .iter()
+            .find(|(name, _)| argument_reference(name) == *word)
+            .map(|(_, value)| value.clone())
+    };
+    words
+        .iter()
+        .map(|word| value(word).unwrap_or_else(|| word.clone()))
+        .collect()
 }
 
 fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {

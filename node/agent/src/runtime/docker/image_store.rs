@@ -2,7 +2,6 @@
 
 use super::api::{ImageInspect, SystemInfo};
 use super::reference::familiar_name;
-use crate::runtime::REGISTRY_ADDRESS;
 
 /// Images and writable layers of the containerd store, whatever Docker's `data-root` says.
 const CONTAINERD_DIRECTORY: &str = "/var/lib/containerd";
@@ -26,20 +25,17 @@ impl ImageStore {
     /// Whether the image was pulled, and not built or loaded here. `is_ours` says that this agent pulled it from the repository of `image`.
     pub(super) fn is_from_registry(self, found: &ImageInspect, image: &str, is_ours: bool) -> bool {
         match self {
-            // A locally built image still counts as local after it has also been pulled from the cluster's registry.
-            Self::Classic => found.repo_digests.iter().flatten().any(|one| {
-                one.contains('@')
-                    && one.starts_with(REGISTRY_ADDRESS) == image.starts_with(REGISTRY_ADDRESS)
-            }),
-            // This store gives every tag a repository digest, so digests prove nothing. It records pulls from API 1.53 on.
-            Self::Containerd => {
-                let pulls = found
-                    .identity
+            // A digest in another repository, such as the cluster's registry, says nothing about this name.
+            Self::Classic => {
+                let mut repositories = found
+                    .repo_digests
                     .iter()
-                    .flat_map(|it| it.pull.iter().flatten());
-                let mut repositories = pulls.filter_map(|pull| pull.repository.as_deref());
-                is_ours || repositories.any(|name| familiar_name(name) == familiar_name(image))
+                    .flatten()
+                    .filter_map(|one| Some(one.split_once('@')?.0));
+                repositories.any(|name| familiar_name(name) == familiar_name(image))
             }
+            // This store gives every tag a repository digest, and also reports a pull of any image that a build has used as its base.
+            Self::Containerd => is_ours,
         }
     }
 }
@@ -76,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn in_the_containerd_store_a_repository_digest_proves_no_pull() {
+    fn an_image_counts_as_pulled_only_from_the_repository_of_its_name() {
         let is_pulled = |store: ImageStore, identity: Value, is_ours| {
             let found =
                 from_value(json!({"RepoDigests": ["app@sha256:1"], "Identity": identity})).unwrap();
@@ -86,15 +82,13 @@ mod tests {
         assert!(is_pulled(ImageStore::Classic, Value::Null, false));
         assert!(!is_pulled(ImageStore::Containerd, Value::Null, false));
         assert!(is_pulled(ImageStore::Containerd, Value::Null, true));
-        assert!(is_pulled(
+        assert!(!is_pulled(
             ImageStore::Containerd,
             pulled_from("docker.io/library/app"),
             false
         ));
-        assert!(!is_pulled(
-            ImageStore::Containerd,
-            pulled_from("example.test/app"),
-            false
-        ));
+        let pushed_elsewhere =
+            from_value(json!({"RepoDigests": ["example.test/app@sha256:1"]})).unwrap();
+        assert!(!ImageStore::Classic.is_from_registry(&pushed_elsewhere, "app:1", false));
     }
 }

@@ -30,6 +30,7 @@ mod reseed;
 mod seed;
 mod seed_record;
 mod seed_tree;
+mod shares;
 mod sticky;
 mod task_cgroup;
 mod task_files;
@@ -471,6 +472,7 @@ impl Runtime for Docker {
                     .then_some("quorate.capability.volume-backups"),
             )
             .map(str::to_owned)
+            .chain([quorate_resources::extensions::ARGUMENTS_CAPABILITY.to_owned()])
             .chain(efs)
             .collect()
     }
@@ -503,6 +505,10 @@ impl Runtime for Docker {
         };
         let written = self.task_files.write_secrets(spec);
         written.map_err(|error| StartError::CannotInitialize(error.to_string()))?;
+        let mounted = timeout(PREPARE_WAIT, self.require_shares(spec)).await;
+        mounted.map_err(|_| {
+            StartError::CannotInitialize(format!("a share did not answer within {PREPARE_WAIT:?}"))
+        })??;
         let _turn = self.starts.acquire().await;
         self.share(spec).await?;
         Box::pin(self.require_sole_writer(spec)).await?;

@@ -34,7 +34,9 @@ impl Docker {
         if !matches!(spec.network, NetworkMode::Awsvpc(_)) && !shares_none && !shares_others {
             return Ok(());
         }
-        let mut body = body(spec, shares_none, self.resolver().await);
+        // An instance that serves only its own machine, as those of `quorate dev` do, publishes no unfiltered task to the LAN.
+        let published_on = Some(self.config.ingress_address).filter(Ipv4Addr::is_loopback);
+        let mut body = body(spec, shares_none, self.resolver().await, published_on);
         if spec.task.is_ordered || shares_none {
             let created = self.task_files.create_directory(spec.tag.key.task);
             created.map_err(|error| StartError::CannotInitialize(error.to_string()))?;
@@ -175,12 +177,15 @@ pub(super) fn no_logs() -> HostConfigLogConfig {
     }
 }
 
-/// Docker's port bindings for `ports`.
-pub(super) fn bindings(ports: &[Port]) -> HashMap<String, Option<Vec<PortBinding>>> {
+/// Docker's port bindings for `ports`, on `address` or else on all addresses.
+pub(super) fn bindings(
+    ports: &[Port],
+    address: Option<Ipv4Addr>,
+) -> HashMap<String, Option<Vec<PortBinding>>> {
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
     for port in ports {
         let binding = PortBinding {
-            host_ip: None,
+            host_ip: address.map(|it| it.to_string()),
             host_port: Some(port.host.to_string()),
         };
         bindings
@@ -196,6 +201,7 @@ fn body(
     spec: &ContainerSpec,
     shares_none: bool,
     resolver: Option<Ipv4Addr>,
+    published_on: Option<Ipv4Addr>,
 ) -> ContainerCreateBody {
     let (mode, ports) = match &spec.network {
         NetworkMode::Awsvpc(_) if spec.task.is_address_exclusive => ("none", &[][..]),
@@ -232,7 +238,7 @@ fn body(
         labels: Some(labels),
         host_config: Some(HostConfig {
             network_mode: Some(mode.to_owned()),
-            port_bindings: Some(bindings(ports)),
+            port_bindings: Some(bindings(ports, published_on)),
             dns: name_servers(&network.dns_servers, resolver.filter(|_| is_awsvpc)),
             dns_search: non_empty(&network.dns_search_domains),
             extra_hosts: extra_hosts(&network.extra_hosts),

@@ -12,6 +12,8 @@ use super::volumes::bind;
 use crate::config::Config;
 use crate::metadata::identity_tokens;
 use crate::runtime::{ContainerSpec, Key, TaskId};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use quorate_resources::extensions::BASE64_SUFFIX;
 
 const SHARED_MEMORY: &str = "/dev/shm";
 /// `f_type` of tmpfs (`linux/magic.h`).
@@ -121,8 +123,9 @@ impl TaskFiles {
             .enumerate()
             .map(|(number, (target, content))| {
                 let path = directory.join(number.to_string());
+                let (target, content) = file_content(target, content)?;
                 let mut file = fs::File::create(&path)?;
-                file.write_all(content.as_bytes())?;
+                file.write_all(&content)?;
                 let wanted = spec.options.extensions.file_modes.get(target);
                 fs::set_permissions(
                     &path,
@@ -169,6 +172,18 @@ impl TaskFiles {
     pub(super) fn remove_directory(&self, task: TaskId) -> io::Result<()> {
         quorate_files::remove_dir(&self.tasks.join(task.to_string()))
     }
+}
+
+/// The path of a secret file in the container, and the file's bytes.
+fn file_content<'a>(name: &'a str, value: &str) -> io::Result<(&'a str, Vec<u8>)> {
+    let Some(path) = name.strip_suffix(BASE64_SUFFIX) else {
+        return Ok((name, value.into()));
+    };
+    // The decoder's own error would quote a byte of the secret.
+    let bytes = BASE64_STANDARD
+        .decode(value)
+        .map_err(|_| io::Error::other(format!("the secret for {path} is not base64")))?;
+    Ok((path, bytes))
 }
 
 #[cfg(test)]

@@ -7,12 +7,13 @@ use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 
 use super::api::{
     InspectImageOptions, ListVolumesOptionsBuilder, Mount, MountType, MountVolumeOptions,
-    MountVolumeOptionsDriverConfig, RemoveVolumeOptions, VolumeCreateRequest, failed, is_status,
-    text,
+    MountVolumeOptionsDriverConfig, RemoveVolumeOptions, VolumeCreateRequest, absent_is_fine,
+    failed, is_status, text,
 };
 use super::create::non_blank;
+use super::shares;
 use super::{Docker, labels};
-use crate::runtime::options::{DockerVolume, EfsVolume, Volume};
+use crate::runtime::options::{DockerVolume, Volume};
 use crate::runtime::{ContainerSpec, RuntimeError, StartError, TaskId};
 
 /// A bind mount. Docker's `Mounts` take any path, while its `Binds` would split one at a colon.
@@ -49,7 +50,10 @@ impl Docker {
     /// Refuses an image with a `VOLUME` that would hide a part of a sticky volume, or with [`REQUIRE_MOUNTS_LABEL`] any `VOLUME` that has no mount.
     /// Whoever wrote the definition may not have been able to read the image.
     pub(super) async fn require_mounts(&self, spec: &ContainerSpec) -> Result<(), String> {
-        let requires_all = spec.labels.contains_key(REQUIRE_MOUNTS_LABEL);
+        let requires_all = spec
+            .labels
+            .get(REQUIRE_MOUNTS_LABEL)
+            .is_some_and(|value| value != "false");
         let sticky = Vec::from_iter(
             spec.options
                 .mount_points
@@ -176,7 +180,10 @@ impl Docker {
         volume: &Volume,
     ) -> Result<(MountType, String), String> {
         if let Some(efs) = &volume.efs_volume_configuration {
-            return Ok((MountType::BIND, self.efs_directory(efs).await?));
+            return Ok((
+                MountType::BIND,
+                shares::directory(&self.config.efs, efs).await?,
+            ));
         }
         if let Some(path) = non_blank(&volume.host.source_path) {
             // As in ECS, a path that does not exist becomes a directory. If that fails, the engine says what is missing.
@@ -233,28 +240,24 @@ impl Docker {
         }
     }
 
-    async fn efs_directory(&self, efs: &EfsVolume) -> Result<String, String> {
-        let id = non_blank(&efs.authorization_config.access_point_id)
-            .unwrap_or_else(|| efs.file_system_id.clone());
-        let root = self
-            .config
-            .efs
-            .get(&id)
-            .ok_or_else(|| format!("{id} is not in the agent's `efs` setting"))?;
-        // A network file system may hang, so it is not touched on the agent's own threads.
-        let resolve = async |path: &Path| {
-            tokio::fs::canonicalize(path)
+    /// Fails if a share that the container mounts is not mounted on the machine, as after a reboot.
+    pub(super) async fn require_shares(&self, spec: &ContainerSpec) -> Result<(), StartError> {
+        let volumes = spec.task.options.volumes.iter();
+        for efs in volumes.filter_map(|volume| volume.efs_volume_configuration.as_ref()) {
+            shares::directory(&self.config.efs, efs)
                 .await
-                .map_err(|error| format!("{}: {error}", path.display()))
-        };
-        let directory = resolve(&root.join(efs.root_directory.trim_start_matches('/'))).await?;
-        if !directory.starts_with(resolve(root).await?) {
-            return Err(format!(
-                "rootDirectory {} leads out of {id}",
-                efs.root_directory
-            ));
+                .map_err(StartError::CannotInitialize)?;
         }
-        Ok(directory.to_string_lossy().into_owned())
+        Ok(())
+    }
+
+    /// Deletes a volume, unless it is gone already.
+    pub(crate) async fn delete_volume(&self, name: &str) -> Result<(), RuntimeError> {
+        let removed = self
+            .engine
+            .remove_volume(name, None::<RemoveVolumeOptions>)
+            .await;
+        absent_is_fine(removed).map_err(failed("delete a volume"))
     }
 
     /// Removes the task-scoped volumes. Shared ones are never removed.

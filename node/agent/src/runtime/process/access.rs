@@ -30,9 +30,9 @@ use crate::runtime::session_io::SessionIo;
 /// How often a session checks that its container still runs.
 const LIVENESS_POLL: Duration = Duration::from_millis(500);
 
-/// Holds the agent's data directory.
+/// Holds the agent's data directory, and whether only the sample application may run.
 #[derive(Clone)]
-pub(crate) struct ProcessAccess(pub(super) PathBuf);
+pub(crate) struct ProcessAccess(pub(super) PathBuf, pub(super) bool);
 
 /// The agent's ends of a command's streams.
 struct Streams {
@@ -98,6 +98,9 @@ impl ProcessAccess {
         terminal: Option<TerminalSize>,
         io: SessionIo,
     ) -> Result<i32, String> {
+        if self.1 {
+            return Err(super::ONLY_SAMPLE.to_owned());
+        }
         let record = self
             .running_shim(runtime_id)
             .ok_or("the container is not running")?;

@@ -181,6 +181,11 @@ impl Launch {
     }
 }
 
+/// Whether the container runs the sample application and no other command.
+pub(super) fn is_only_sample(spec: &ContainerSpec) -> bool {
+    is_sample_app(&spec.image) && spec.health_check.is_none()
+}
+
 pub(crate) fn is_sample_app(image: &str) -> bool {
     image == SAMPLE_APP
         || image

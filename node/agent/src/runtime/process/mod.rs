@@ -50,6 +50,8 @@ const NAME_MAX: usize = 128;
 /// How often the `exits` and `health` directories are polled for changes. A poll costs one `stat` each, for any number of processes.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
+const ONLY_SAMPLE: &str = "there is no Docker, so only the sample application can run. Start Docker, or let commands run directly on this machine with --runtime process";
+
 const LOOPBACK: MetadataRoute = MetadataRoute::Address(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
 /// The process runtime of one data directory.
@@ -57,6 +59,7 @@ pub(crate) struct Process {
     home: PathBuf,
     /// The last output of each failed process, by runtime id, so that a listing does not read its log files again.
     outputs: Mutex<BTreeMap<String, String>>,
+    only_sample: bool,
 }
 
 impl Process {
@@ -67,11 +70,20 @@ impl Process {
         Ok(Self {
             home,
             outputs: Mutex::default(),
+            only_sample: false,
         })
     }
 
+    /// With `only_sample`, the runtime starts nothing but the sample application.
+    pub(crate) fn restricted_to_sample(self, only_sample: bool) -> Self {
+        Self {
+            only_sample,
+            ..self
+        }
+    }
+
     pub(crate) fn access(&self) -> super::access::Access {
-        super::access::Access::Process(access::ProcessAccess(self.home.clone()))
+        super::access::Access::Process(access::ProcessAccess(self.home.clone(), self.only_sample))
     }
 
     /// Whether CPU and memory limits can be enforced on this host.
@@ -199,6 +211,9 @@ impl Runtime for Process {
             return Err(StartError::CannotCreate(format!(
                 "the container name is too long; the process runtime allows at most {NAME_MAX} characters"
             )));
+        }
+        if self.only_sample && !launch::is_only_sample(spec) {
+            return Err(StartError::CannotStart(ONLY_SAMPLE.to_owned()));
         }
         let files = Files::of(&self.home, &spec.tag.key);
         let cannot_create = |error: std::io::Error| StartError::CannotCreate(error.to_string());

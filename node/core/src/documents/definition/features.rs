@@ -7,7 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_resources::extensions::{CAPABILITY, Extensions, LABEL};
+use quorate_resources::extensions::{
+    ARGUMENT_PREFIX, ARGUMENTS_CAPABILITY, BASE64_SUFFIX, CAPABILITY, Extensions,
+    FOLLOW_DATA_LABEL, LABEL,
+};
+use quorate_resources::host_paths::is_system_path;
 use serde_json::{Map, Value, json};
 
 pub use super::FeatureCache;
@@ -70,7 +74,7 @@ pub const UNSUPPORTED_CONTAINER_MEMBERS: &[&str] = &["credentialSpecs"];
 /// Members of a mounted volume that have no meaning on these machines.
 pub const UNSUPPORTED_VOLUME_MEMBERS: &[&str] = &["fsxWindowsFileServerVolumeConfiguration"];
 /// Members of a task that are accepted and that no agent applies, or only if they name a role that exists.
-const UNAPPLIED_TASK_MEMBERS: &[&str] = &[
+pub const UNAPPLIED_TASK_MEMBERS: &[&str] = &[
     "enableFaultInjection",
     "ephemeralStorage",
     "executionRoleArn",
@@ -88,6 +92,8 @@ pub struct Features {
     pub sticky_volumes: Vec<String>,
     /// The sticky volumes that every container mounts with `readOnly`.
     pub read_only_volumes: Vec<String>,
+    /// See [`local_data`]. Empty if the definition says that it does not follow its data.
+    pub local_data: Vec<String>,
     /// `volumes`, `pidMode` and `ipcMode` as a JSON object; empty if none is set.
     pub task_json: String,
     /// The features of each container, in the definition's order.
@@ -151,6 +157,12 @@ impl Features {
             passed.insert("volumes".into(), mounted.into());
         }
         features.task_json = json_text(passed);
+        if containers
+            .iter()
+            .all(|it| it["dockerLabels"][FOLLOW_DATA_LABEL] != "false")
+        {
+            features.local_data = local_data(document);
+        }
         let sticky = features.sticky_volumes.iter();
         let read_only = sticky.filter(|name| is_read_only(containers, name));
         features.read_only_volumes = read_only.cloned().collect();
@@ -218,6 +230,11 @@ impl Features {
         let mut names = texts(&passed["secrets"], "name");
         if names.any(|name| name.starts_with('/')) {
             self.require(SECRET_FILES);
+        }
+        if texts(&passed["secrets"], "name")
+            .any(|name| name.starts_with(ARGUMENT_PREFIX) || name.ends_with(BASE64_SUFFIX))
+        {
+            self.require(ARGUMENTS_CAPABILITY);
         }
         let secrets = texts(&passed["secrets"], "valueFrom")
             .chain(texts(
@@ -423,6 +440,38 @@ fn is_read_only(containers: &[Value], volume: &str) -> bool {
     mounts
         .filter(|mount| mount["sourceVolume"] == volume)
         .all(|mount| mount["readOnly"] == true)
+}
+
+/// The host paths, and the local Docker volumes that outlast the task and are not sticky, to which a container can write.
+#[must_use]
+pub fn local_data(document: &Map<String, Value>) -> Vec<String> {
+    let containers = items(document.get("containerDefinitions"));
+    let place = |volume: &Value| {
+        let name = volume["name"]
+            .as_str()
+            .filter(|name| !is_read_only(containers, name))?;
+        let docker = &volume["dockerVolumeConfiguration"];
+        if let Some(path) = volume["host"]["sourcePath"]
+            .as_str()
+            .filter(|path| !path.is_empty())
+        {
+            let holds_data = !is_system_path(path.as_ref()) && !path.ends_with(".sock");
+            return holds_data.then(|| path.trim_end_matches('/').to_owned());
+        }
+        // Another driver, or options such as an NFS server's address, put the data elsewhere.
+        let is_on_disk = docker["driver"]
+            .as_str()
+            .is_none_or(|it| it.is_empty() || it == "local")
+            && docker["driverOpts"]["type"]
+                .as_str()
+                .is_none_or(|it| it.is_empty() || it == "none");
+        (docker["scope"] == "shared" && is_on_disk && docker["labels"][STICKY_LABEL] != "true")
+            .then(|| format!("the Docker volume {name}"))
+    };
+    mounted_volumes(document)
+        .into_iter()
+        .filter_map(place)
+        .collect()
 }
 
 /// The volumes that some container mounts. Others have no effect.

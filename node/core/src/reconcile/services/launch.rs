@@ -71,6 +71,9 @@ impl<'a> TaskTemplate<'a> {
                 .state
                 .other_replicas(service_view.service, index);
         }
+        need.data_home = service_view
+            .state
+            .data_home_of_service(service_view.service, definition);
         if !revision.image_digests.is_empty() {
             need.platforms =
                 ImagePlatforms::of(service_view.state, definition, &revision.image_digests);
@@ -220,7 +223,9 @@ impl<'a> TaskTemplate<'a> {
 
 /// Whether a revision's tasks get traffic from proxies, which reach only instances of the task network once it is encrypted.
 fn needs_task_network(state: &State, revision: &Revision) -> bool {
-    !revision.spec.balancing.is_empty() && state.encrypts_network()
+    !revision.spec.balancing.is_empty()
+        && state.encrypts_network()
+        && !state.instances().all(Instance::is_on_loopback)
 }
 
 /// Returns a function that says, as a sentence, why an instance cannot run a deployment although its constraints allow that.
@@ -492,12 +497,14 @@ pub(super) fn closeness(why: &Refusal) -> u8 {
     match why {
         Refusal::Capacity(_)
         | Refusal::Volume(..)
+        | Refusal::LocalData(_)
         | Refusal::OtherReplica(_)
         | Refusal::NotActive => 0,
         Refusal::AgentDisconnected | Refusal::RuntimeDown => 1,
         Refusal::Overcommitted => 2,
         Refusal::Platform(_)
         | Refusal::Attribute(_)
+        | Refusal::Network(_)
         | Refusal::OldCopy(_)
         | Refusal::VolumeBlocked(_) => 3,
         Refusal::Cpu => 4,

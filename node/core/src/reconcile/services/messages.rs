@@ -336,7 +336,9 @@ pub(super) fn protected(service_view: &ServiceView<'_>) -> String {
 
 /// The event for a failed placement. It reports either that there are no instances, or why the closest match was refused.
 pub(super) fn not_placed(service_view: &ServiceView<'_>, refused: &[Refused]) -> String {
-    if let Some(message) = waits_for_volume(service_view, refused) {
+    if let Some(message) = waits_for_volume(service_view, refused)
+        .or_else(|| waits_for_local_data(service_view, refused))
+    {
         return message;
     }
     let head =
@@ -352,6 +354,26 @@ pub(super) fn not_placed(service_view: &ServiceView<'_>, refused: &[Refused]) ->
         ),
     };
     of(service_view, format!("{head} {why} {MORE}"))
+}
+
+/// The event for a service whose local data is on an instance that cannot accept the task.
+fn waits_for_local_data(service_view: &ServiceView<'_>, refused: &[Refused]) -> Option<String> {
+    let home = refused.iter().find_map(|one| match &one.why {
+        Refusal::LocalData(home) => Some(home),
+        _ => None,
+    })?;
+    let why = refused
+        .iter()
+        .find(|one| one.instance == home.instance)
+        .map(|one| refusal_text(&one.why))?;
+    let text = format!(
+        "is waiting for (container-instance {}), which has its data in {} and {why} \
+         To start elsewhere without that data, remove the instance, or deploy with the container label {}=false.",
+        home.instance,
+        home.places.join(" and "),
+        quorate_resources::extensions::FOLLOW_DATA_LABEL
+    );
+    Some(of(service_view, text))
 }
 
 /// The event for a service whose sticky volume is tied to an instance that cannot accept the task.
@@ -496,11 +518,13 @@ fn refusal_text(why: &Refusal) -> String {
         }
         Refusal::VolumeBlocked(block) => format!("cannot take the task. {block}"),
         Refusal::Platform(image) => format!("cannot take the task. {image}"),
+        Refusal::Network(obstacle) => format!("cannot take the task. {obstacle}"),
         Refusal::Capacity(_)
         | Refusal::NotActive
         | Refusal::AgentDisconnected
         | Refusal::RuntimeDown
         | Refusal::Volume(..)
+        | Refusal::LocalData(_)
         | Refusal::OldCopy(_)
         | Refusal::Gpu
         | Refusal::Addresses(_)

@@ -184,6 +184,8 @@ enum EarlyEnd {
     Unroutable,
     /// The alarm of this name has fired.
     Alarm(String),
+    /// The alarm of this name does not exist, so nothing would check the deployment.
+    AlarmMissing(String),
 }
 
 fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<EarlyEnd> {
@@ -219,6 +221,12 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
     {
         return Some(EarlyEnd::Alarm(name.to_owned()));
     }
+    // A service's first deployment goes ahead, because its alarms are often created after the service.
+    let missing =
+        watched(service_view).and_then(|alarms| alarms.missing(service_view.state.table()).next());
+    if let Some(name) = missing.filter(|_| service_view.service.completed.is_some()) {
+        return Some(EarlyEnd::AlarmMissing(name.clone()));
+    }
     let spec = &service_view.service.spec;
     let limit = spec.breaker.threshold.failures(spec.desired_count);
     (spec.breaker.enabled && service_view.service.failures(primary) >= limit)
@@ -237,6 +245,7 @@ fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
                 watched(service_view).is_some_and(|alarms| alarms.rollback),
             )
         }
+        EarlyEnd::AlarmMissing(_) => ("An alarm of the deployment does not exist.", true),
         EarlyEnd::Tripped => (TRIPPED, service.spec.breaker.rollback),
         EarlyEnd::Requested { is_rollback } => (STOPPED, is_rollback),
         EarlyEnd::Held => (HELD, true),
@@ -248,6 +257,7 @@ fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
     };
     plan.emit(match why {
         EarlyEnd::Alarm(ref name) => messages::alarm_fired(service_view, primary.id, name),
+        EarlyEnd::AlarmMissing(ref name) => messages::alarm_missing(service_view, primary.id, name),
         EarlyEnd::Tripped => messages::tripped(service_view, primary.id),
         EarlyEnd::Requested { .. } => messages::stopped_by_caller(service_view, primary.id),
         EarlyEnd::Held => messages::held(service_view, primary.id),
@@ -287,6 +297,7 @@ fn back_reason(why: &EarlyEnd, to: DeploymentId) -> String {
         | EarlyEnd::Held
         | EarlyEnd::HookFailed
         | EarlyEnd::Unroutable
+        | EarlyEnd::AlarmMissing(_)
         | EarlyEnd::Alarm(_) => {
             format!("Rolling back to deploymentId {to}.")
         }

@@ -178,9 +178,9 @@ impl<'a> ServiceView<'a> {
     /// How many tasks count against the maximum. Lost tasks do not, unless they are only suspected or a replacement would share
     /// their sticky volume.
     pub(super) fn counted(&self) -> u64 {
-        let has_sticky_volume = self.has_sticky_volume();
+        let stops_first = self.stops_first();
         let counts = |one: &&Member<'_>| {
-            has_sticky_volume
+            stops_first
                 || !one.is_lost()
                 || one.task.is_suspected() && !is_seeded(Bug::SuspectedNotCounted)
         };
@@ -269,7 +269,7 @@ impl<'a> ServiceView<'a> {
 
     /// Fewest healthy tasks that a decision may leave.
     pub(super) fn healthy_min(&self) -> u64 {
-        if self.has_sticky_volume() {
+        if self.stops_first() {
             return 0;
         }
         self.service.spec.healthy_min_of(self.desired)
@@ -277,13 +277,26 @@ impl<'a> ServiceView<'a> {
 
     /// Most tasks that a start may lead to.
     pub(super) fn running_max(&self) -> u64 {
-        if self.has_sticky_volume() {
+        if self.stops_first() {
             return self.desired.min(1);
         }
         self.service.spec.running_max_of(self.desired)
     }
 
-    /// A service with a sticky volume stops its task before it starts the next, whatever its percentages allow.
+    /// The single writer of a volume or a host path stops its task before it starts the next, whatever its percentages allow. A
+    /// traffic shift needs both tasks, and so asks for the overlap.
+    fn stops_first(&self) -> bool {
+        let definition = self
+            .lead
+            .and_then(|lead| self.state.definition(&lead.definition));
+        let revision = self.lead.and_then(|lead| self.state.revision(lead.id));
+        let is_rolling =
+            self.set.is_none() && revision.is_some_and(|it| it.spec.balancing.shift.is_none());
+        self.has_sticky_volume()
+            || is_rolling
+                && definition.is_some_and(|it| self.state.writes_local_data_alone(self.service, it))
+    }
+
     pub(super) fn has_sticky_volume(&self) -> bool {
         let definition = self
             .lead

@@ -155,7 +155,7 @@ async fn test(args: &TestArgs, client: &Client, format: Format) -> Result<(), Fa
     let probe = Probe::new(&args.probe, client, &subject).await?;
     probe.send().await.map_err(|why| probe.refusal(&why))?;
     let role = fis::Role::find(client, args.role.as_deref(), &subject.cluster).await?;
-    let steps = plan::steps(&args.faults, &subject, &args.thresholds);
+    let mut steps = plan::steps(&args.faults, &subject, &args.thresholds);
     for line in view::plan(args, &subject, &steps, &probe, &role) {
         note(&line);
     }
@@ -164,6 +164,10 @@ async fn test(args: &TestArgs, client: &Client, format: Format) -> Result<(), Fa
             Exit::Failed,
             "none of the faults can be injected into this service",
         ));
+    }
+    // `dev` without Docker is a demonstration, which cannot inject most faults.
+    if crate::dev::defaults::is_dev(client) {
+        steps.retain(|it| it.skipped.is_none());
     }
     if !args.yes {
         confirm("Requests of the service's real users may fail too. Inject these faults?")?;

@@ -238,16 +238,15 @@ pub(super) fn skipped(step: &Step, reason: &str) -> ChaosFault {
     }
 }
 
-/// The verdict of a whole test, which is the worst verdict of its faults.
+/// The verdict of a whole test, which is the worst verdict of its faults. A skipped fault makes the test incomplete.
 pub(super) fn overall(faults: &[ChaosFault]) -> ChaosVerdict {
-    [
-        ChaosVerdict::Failed,
-        ChaosVerdict::Incomplete,
-        ChaosVerdict::Passed,
-    ]
-    .into_iter()
-    .find(|verdict| faults.iter().any(|it| it.verdict == *verdict))
-    .unwrap_or(ChaosVerdict::Incomplete)
+    if faults.iter().any(|it| it.verdict == ChaosVerdict::Failed) {
+        ChaosVerdict::Failed
+    } else if !faults.is_empty() && faults.iter().all(|it| it.verdict == ChaosVerdict::Passed) {
+        ChaosVerdict::Passed
+    } else {
+        ChaosVerdict::Incomplete
+    }
 }
 
 /// Divides the requests into periods of whole seconds. Returns a period's length in milliseconds, and the periods.

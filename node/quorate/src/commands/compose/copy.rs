@@ -59,12 +59,15 @@ pub(super) async fn run(args: &CopyArgs, client_args: &ClientArgs) -> Result<()>
     };
     let client = client_args.access.client()?;
     let mut target = args.scope.target(&client, service).await?;
-    target.target = target.running_task(&client).await?.task_arn;
     if is_download {
-        download(&client, &target, &path, &args.destination).await
-    } else {
-        upload(&client, &target, &args.source, &path).await
+        target.target = target.running_task(&client).await?.task_arn;
+        return download(&client, &target, &path, &args.destination).await;
     }
+    for task in target.running_tasks(&client).await? {
+        target.target = task.task_arn;
+        upload(&client, &target, &args.source, &path).await?;
+    }
+    Ok(())
 }
 
 /// Runs a command in the container, and fails unless the command succeeds.

@@ -9,8 +9,6 @@ use quorate_compose::handover::Engine;
 use quorate_responses::project::{self, Plan};
 use serde_json::{Value, json};
 
-use crate::commands::logs::warn;
-
 /// An engine that hangs must not block a deployment to other machines.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
@@ -21,8 +19,11 @@ pub(super) fn machine_name() -> String {
         .into_owned()
 }
 
+/// This machine has an engine, which refused this user or did not answer in time.
+struct Unanswered;
+
 /// The output of a `docker` command. It is empty if this machine has no engine.
-async fn docker(words: &[&str]) -> String {
+async fn docker(words: &[&str]) -> Result<String, Unanswered> {
     let output = tokio::process::Command::new("docker")
         .args(words)
         .stdin(Stdio::null())
@@ -30,25 +31,34 @@ async fn docker(words: &[&str]) -> String {
         .output();
     match tokio::time::timeout(CALL_LIMIT, output).await {
         Ok(Ok(done)) if !String::from_utf8_lossy(&done.stderr).contains("permission denied") => {
-            return String::from_utf8_lossy(&done.stdout).into_owned();
+            Ok(String::from_utf8_lossy(&done.stdout).into_owned())
         }
-        Ok(Err(_)) => {}
-        _ => {
-            warn(
-                "cannot ask this machine's Docker whether Docker Compose has data of this project",
-            );
-        }
+        Ok(Err(_)) => Ok(String::new()),
+        _ => Err(Unanswered),
     }
-    String::new()
 }
 
 /// Describes those of the named objects that exist.
-async fn inspect(kind: &str, names: Vec<&str>) -> Vec<Value> {
+async fn inspect(kind: &str, names: Vec<&str>) -> Result<Vec<Value>, Unanswered> {
     if names.is_empty() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
-    serde_json::from_str(&docker(&[vec![kind, "inspect", "--"], names].concat()).await)
-        .unwrap_or_default()
+    let described = docker(&[vec![kind, "inspect", "--"], names].concat()).await?;
+    Ok(serde_json::from_str(&described).unwrap_or_default())
+}
+
+/// The containers and the volumes that Docker Compose has left.
+async fn leftovers(project: &Project) -> Result<(Vec<Value>, Vec<Value>), Unanswered> {
+    let filter = format!(
+        "--filter=label=com.docker.compose.project={}",
+        project.written_name
+    );
+    let ids = docker(&["ps", "--all", "--quiet", &filter]).await?;
+    let containers = inspect("container", ids.split_whitespace().collect()).await?;
+    Ok((
+        containers,
+        inspect("volume", project.docker_volumes().collect()).await?,
+    ))
 }
 
 async fn runs_all_tasks(client: &Client, cluster: &str) -> bool {
@@ -84,14 +94,15 @@ pub(super) async fn risks(
     {
         return Vec::new();
     }
-    let filter = format!(
-        "--filter=label=com.docker.compose.project={}",
-        project.written_name
-    );
-    let ids = docker(&["ps", "--all", "--quiet", &filter]).await;
-    let volumes = inspect("volume", project.docker_volumes().collect()).await;
+    let Ok((containers, volumes)) = leftovers(project).await else {
+        return vec![
+            "This machine's Docker refused this user or did not answer, so it may have data of this project that the services would not get. \
+             Run the command as a user who may use Docker. If Docker Compose has never run this project here, add --accept-risks."
+                .to_owned(),
+        ];
+    };
     let engine = Engine {
-        containers: inspect("container", ids.split_whitespace().collect()).await,
+        containers,
         runs_all_tasks: !volumes.is_empty() && runs_all_tasks(client, &plan.cluster).await,
         stopped_at: deployed
             .versions

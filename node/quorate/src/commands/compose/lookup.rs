@@ -10,7 +10,6 @@ use quorate_responses::project::{Project, ProjectList, ServiceState};
 use serde_json::json;
 
 use super::{Result, invalid, refusal};
-use crate::commands::logs::warn;
 use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::Typed;
@@ -221,7 +220,7 @@ impl Scope {
             .collect())
     }
 
-    /// Without `--project-name`, a service or task of the cluster takes precedence over a service of this directory's project.
+    /// A service of this directory's project takes precedence over a service or task of the cluster, unless `--cluster` is given.
     pub(crate) async fn target(&self, client: &Client, name: &str) -> Result<TargetArgs> {
         if self.project_name.is_some() {
             return self
@@ -238,14 +237,10 @@ impl Scope {
         };
         let is_member = project.services.iter().any(|it| it.name == name);
         match found {
-            Some(Target::Service(_)) if is_member => warn(&format!(
-                "using the cluster's service {name}; for the project's service, add -p {}",
-                project.name
-            )),
-            Some(_) if !is_member => {}
-            _ => return self.in_project(client, &project, name).await,
+            Some(Target::Service(_)) if self.cluster.is_some() => Ok(plain),
+            Some(_) if !is_member => Ok(plain),
+            _ => self.in_project(client, &project, name).await,
         }
-        Ok(plain)
     }
 
     async fn in_project(

@@ -234,9 +234,9 @@ pub(super) async fn run(args: &RunArgs, client_args: &ClientArgs) -> Result<()> 
     let definition = service.task_definition.as_ref().ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("{name} is not deployed")).next(deploy)
     })?;
-    if rustix::io::ioctl_fionread(std::io::stdin()).is_ok_and(|bytes| bytes > 0) {
-        warn("the command does not get your standard input; `quorate exec` forwards it");
-    }
+    check_no_input(
+        "nothing was started, because `quorate run` cannot forward your standard input",
+    )?;
     let container = lookup::container_name(name);
     let variables = Vec::from_iter(
         args.env
@@ -280,7 +280,20 @@ pub(super) async fn run(args: &RunArgs, client_args: &ClientArgs) -> Result<()> 
         limit,
         client_args.output,
     )
-    .await
+    .await?;
+    check_no_input("the command has run without your standard input, which arrived late")
+}
+
+/// Fails if a file or a pipe has input, which the command would silently miss.
+fn check_no_input(what: &str) -> Result<()> {
+    let input = std::io::stdin();
+    if !std::io::IsTerminal::is_terminal(&input)
+        && rustix::io::ioctl_fionread(input).is_ok_and(|bytes| bytes > 0)
+    {
+        return Err(Failure::new(Exit::Usage, what)
+            .next("`quorate exec` forwards it. If the command needs no input, add </dev/null"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

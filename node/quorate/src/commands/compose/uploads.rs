@@ -28,6 +28,9 @@ pub(super) struct Uploads<'a> {
     secrets: BTreeMap<&'a String, bool>,
 }
 
+/// Each variable from an `env_file` is a secret, so a project can have hundreds.
+const READS_AT_ONCE: usize = 16;
+
 /// Replaces a secret's name with one version of the secret. A new value therefore changes the task definition, and a rollback
 /// gets the old value.
 fn pin_secret(specification: &mut Specification, name: &str, stored: &GetSecretValueResponse) {
@@ -68,8 +71,15 @@ impl<'a> Uploads<'a> {
                 .flat_map(|it| list(it, "/secrets"))
                 .map(|it| text(it, "/valueFrom")),
         );
-        for (name, value) in &project.secrets {
-            match uploads.secret(name).await? {
+        let mut found = Vec::new();
+        for names in Vec::from_iter(project.secrets.keys()).chunks(READS_AT_ONCE) {
+            found.extend(
+                futures::future::try_join_all(names.iter().map(|name| uploads.secret(name)))
+                    .await?,
+            );
+        }
+        for ((name, value), stored) in project.secrets.iter().zip(found) {
+            match stored {
                 Some(stored) if stored.secret_string == *value => {
                     pin_secret(specification, name, &stored);
                 }

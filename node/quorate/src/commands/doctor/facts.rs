@@ -109,12 +109,16 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
             runtime: RuntimeChoice::Docker,
             ..agent.clone()
         };
-        let detected = quorate_agent::detect(&docker).await;
-        facts.engine = Some(detected.map(|found| found.why).map_err(|error| {
-            Failure::new(Exit::Failed, "Docker does not answer")
-                .because(error)
-                .to_string()
-        }));
+        let detected = quorate_agent::engine_version(&docker).await;
+        facts.engine = Some(
+            detected
+                .map(|version| format!("Docker engine {version} answers"))
+                .map_err(|error| {
+                    Failure::new(Exit::Failed, "Docker does not answer")
+                        .because(error)
+                        .to_string()
+                }),
+        );
         facts.engine_health = quorate_agent::check_engine(&docker).await.ok();
         facts.wants_task_network = agent.task_network != TaskNetworkChoice::Off;
     }

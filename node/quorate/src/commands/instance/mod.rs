@@ -1,6 +1,6 @@
 //! `quorate instance`: the machines that run tasks.
 
-mod remove;
+pub(super) mod remove;
 
 use std::time::Duration;
 

@@ -22,11 +22,42 @@ pub(crate) struct RemoveArgs {
     #[arg(long)]
     force: bool,
     /// Seconds to wait for tasks to move
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_S)]
     timeout: u64,
 }
 
+const TIMEOUT_S: u64 = 600;
+
 pub(super) async fn run(client: &Client, args: RemoveArgs, output: Format) -> Result<(), Failure> {
+    remove(client, &args).await?;
+    let answer = describe(client, &args.which).await?;
+    let next = "A removed machine stops its services and load balancers as soon as it reaches a node. Its volumes stay on its disk.\n\
+                A machine that joined with a token needs a new token to return. An agent without a token registers again, as a new instance.\n\
+                If the machine still runs, erase its keys and its state there: quorate leave --erase-only\n";
+    show_text(output, &answer, &(instances_table(&answer) + next))
+}
+
+/// Drains and deregisters one instance, as `quorate instance remove` does with these flags.
+pub(crate) async fn remove_one(
+    client: &Client,
+    cluster: &str,
+    id: &str,
+    move_volumes: bool,
+    force: bool,
+) -> Result<(), Failure> {
+    let args = RemoveArgs {
+        which: InstancesArgs {
+            instances: vec![id.to_owned()],
+            cluster: cluster.to_owned(),
+        },
+        move_volumes,
+        force,
+        timeout: TIMEOUT_S,
+    };
+    remove(client, &args).await
+}
+
+async fn remove(client: &Client, args: &RemoveArgs) -> Result<(), Failure> {
     let which = &args.which;
     let found = describe(client, which).await?;
     refused(&found).map_or(Ok(()), Err)?;
@@ -76,11 +107,7 @@ pub(super) async fn run(client: &Client, args: RemoveArgs, output: Format) -> Re
             ));
         }
     }
-    let answer = describe(client, which).await?;
-    let next = "A removed machine stops its services and load balancers as soon as it reaches a node. Its volumes stay on its disk.\n\
-                A machine that joined with a token needs a new token to return. An agent without a token registers again, as a new instance.\n\
-                If the machine still runs, turn its agent off there: systemctl disable --now quorate-agent\n";
-    show_text(output, &answer, &(instances_table(&answer) + next))
+    Ok(())
 }
 
 /// The sticky volumes whose current copies are on the instances.

@@ -31,16 +31,22 @@ pub(crate) struct LaunchArgs {
     /// Port on which the container serves HTTP. The container receives it in $PORT [default: the port that the image exposes, or 80]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     container_port: Option<u16>,
-    /// Set an environment variable (repeatable). Without a value, the value is taken from your shell
+    /// Set an environment variable (repeatable). Without a value, the value is taken from your shell, and is stored as a secret
     #[arg(long, short, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// Read environment variables from a file in the format of Compose's env_file (repeatable)
+    /// Read environment variables from a file in the format of Compose's env_file (repeatable). The values are stored as secrets
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
     /// Give the container a secret that `quorate secret set` stored (repeatable). NAME is an environment variable, or the
     /// absolute path of a file
     #[arg(long, value_name = "NAME=SECRET")]
     secret: Vec<String>,
+    /// Remove a variable or a secret that an earlier launch set (repeatable)
+    #[arg(long, value_name = "NAME")]
+    unset: Vec<String>,
+    /// Return everything that this call omits to its default. Only the volumes and the URL stay
+    #[arg(long)]
+    reset: bool,
     /// Keep the data at this container path in a sticky volume (repeatable). Volumes that the image declares are always kept
     #[arg(long, short, value_name = "[NAME:]PATH")]
     volume: Vec<String>,
@@ -55,13 +61,13 @@ pub(crate) struct LaunchArgs {
     /// pass --tls=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     tls: Option<bool>,
-    /// Path for HTTP health checks. A status from 200 to 399 is healthy. For the path /, any status below 500 is healthy [default: /]
+    /// Path for HTTP health checks. A status from 200 to 399 is healthy. For the path /, any status below 500 is healthy [default: the current path, or /]
     #[arg(long, value_name = "PATH")]
     health_path: Option<String>,
-    /// The number of tasks [default: 1]
+    /// The number of tasks [default: the current number, or 1]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     count: Option<u32>,
-    /// The memory limit of a task [default: none]
+    /// The memory limit of a task [default: the current limit, or none]
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
     /// Build and deploy even if nothing has changed. This pulls the image tag again
@@ -125,14 +131,12 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
         .map(|(path, volume)| format!("; {path} is kept in the volume {volume}"));
     say(&format!(
         "port {}{}",
-        request.container_port,
+        launched.container_port,
         String::from_iter(volumes)
     ));
     if launched.deploys {
         for what in &launched.removed {
-            say(&format!(
-                "removing {what}, which this launch does not repeat"
-            ));
+            say(&format!("removing {what}"));
         }
         say(&format!(
             "deploying {} as the service {name}",

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_agent::ImageFacts;
 use quorate_client::Client;
 use quorate_compose::{Build, repository_part};
+use quorate_resources::extensions::variable_secret;
 use quorate_responses::{admin, secrets};
 use serde_json::json;
 
@@ -17,6 +18,8 @@ use crate::response::Typed;
 
 /// If an image exposes several ports, the first match in this list is assumed to serve HTTP.
 const USUAL_PORTS: [u16; 5] = [80, 8080, 8000, 3000, 5000];
+
+type Variables = BTreeMap<String, String>;
 
 fn invalid(what: impl Into<String>) -> Failure {
     Failure::new(Exit::Usage, what.into())
@@ -146,20 +149,71 @@ impl LaunchArgs {
         Ok((self.source.clone(), ImageFacts::default()))
     }
 
-    fn variables(&self) -> Result<BTreeMap<String, String>, Failure> {
-        let mut all = quorate_compose::read_env_files(&self.env_file).map_err(invalid)?;
+    /// The variables that the command line shows, and those whose values come from a file or from the shell.
+    fn variables(&self) -> Result<(Variables, Variables), Failure> {
+        let mut private = quorate_compose::read_env_files(&self.env_file).map_err(invalid)?;
+        let mut plain = Variables::new();
         for given in &self.env {
-            let pair = given
+            let (name, value) = given
                 .split_once('=')
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .or_else(|| Some((given.clone(), std::env::var(given).ok()?)));
-            all.extend([pair.filter(|it| !it.0.is_empty()).ok_or_else(|| {
-                invalid(format!(
-                    "--env {given}: expected NAME=VALUE, or a variable that is set"
-                ))
-            })?]);
+                .map_or((given.as_str(), None), |(name, value)| (name, Some(value)));
+            plain.remove(name);
+            private.remove(name);
+            match (value, std::env::var(name)) {
+                (Some(value), _) if !name.is_empty() => {
+                    plain.insert(name.to_owned(), value.to_owned())
+                }
+                (None, Ok(value)) => private.insert(name.to_owned(), value),
+                _ => {
+                    return Err(invalid(format!(
+                        "--env {given}: expected NAME=VALUE, or a variable that is set"
+                    )));
+                }
+            };
         }
-        Ok(all)
+        // A secret cannot be empty, and PORT decides the container's port.
+        plain.extend(private.extract_if(.., |name, value| value.is_empty() || name == "PORT"));
+        Ok((plain, private))
+    }
+
+    /// Stores a variable's value as a secret, so that a read-only key cannot see it. Returns the reference to that version.
+    async fn store(
+        &self,
+        client: &Client,
+        service: &str,
+        name: &str,
+        value: &str,
+    ) -> Result<String, Failure> {
+        // A key that may deploy in a cluster may write that cluster's secrets under compose/. No project has a dot in its name.
+        let prefix = format!(
+            "compose/launch.{}.{service}/",
+            crate::render::short(&self.cluster)
+        );
+        let id = variable_secret(&prefix, name);
+        let call = async |operation, input| {
+            client
+                .call_service("secretsmanager", operation, input)
+                .await
+        };
+        let stored = match call("GetSecretValue", json!({"SecretId": id})).await {
+            Ok(found) if found["SecretString"] == value => Ok(found),
+            Ok(_) => {
+                call(
+                    "PutSecretValue",
+                    json!({"SecretId": id, "SecretString": value}),
+                )
+                .await
+            }
+            Err(_) => call("CreateSecret", json!({"Name": id, "SecretString": value})).await,
+        };
+        let stored: secrets::GetSecretValueResponse = stored
+            .map_err(|error| {
+                Failure::from(error).next(format!(
+                    "the value of {name} is stored as a secret, which needs a key of the cluster or an administrator's key. If the value is public, use --env {name}=VALUE"
+                ))
+            })?
+            .typed()?;
+        Ok(format!("{}:::{}", stored.arn, stored.version_id))
     }
 
     /// Resolves `--secret`. Each reference includes the secret's version, so that a new value changes the definition.
@@ -190,18 +244,26 @@ impl LaunchArgs {
         client: &Client,
         name: &str,
     ) -> Result<admin::LaunchRequest, Failure> {
-        let environment = self.variables()?;
-        let secrets = self.secrets(client).await?;
+        let (environment, private) = self.variables()?;
+        let mut secrets = self.secrets(client).await?;
         let is_dev = crate::dev::defaults::is_dev(client);
         let is_process = crate::dev::defaults::is_dev_without_docker(client, &self.cluster).await;
         let (image, facts) = match is_process {
             true => self.image_of_process()?,
             false => self.image(client, name, is_dev).await?,
         };
-        let container_port = match self
+        for (variable, value) in &private {
+            if secrets.iter().all(|(other, _)| other != variable) {
+                secrets.push((
+                    variable.clone(),
+                    self.store(client, name, variable, value).await?,
+                ));
+            }
+        }
+        let named_port = self
             .container_port
-            .or_else(|| environment.get("PORT")?.parse().ok())
-        {
+            .or_else(|| environment.get("PORT")?.parse().ok());
+        let container_port = match named_port {
             Some(given) => given,
             None => exposed_port(&facts.ports)?.unwrap_or(USUAL_PORTS[0]),
         };
@@ -211,6 +273,9 @@ impl LaunchArgs {
             image,
             command: self.command.clone(),
             container_port,
+            is_port_guessed: named_port.is_none(),
+            unset: self.unset.clone(),
+            reset: self.reset,
             environment,
             secrets,
             docker_labels: BTreeMap::from_iter(

@@ -36,9 +36,12 @@ const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
 pub(crate) struct InitArgs {
-    /// Encrypt the traffic between tasks on different machines with WireGuard. Use it if machines have public addresses or are at several sites
+    /// Encrypt the traffic between tasks on different machines with WireGuard. This is the default
     #[arg(long)]
     encrypt_network: bool,
+    /// Send the traffic between tasks on different machines in clear text. Use it only on a trusted LAN
+    #[arg(long, conflicts_with = "encrypt_network")]
+    no_encrypt_network: bool,
     /// Address at which agents of other sites reach the peer port of a node, such as hq.example.com:443 (repeatable). Join tokens carry it
     #[arg(long = "public-address", value_name = "HOST:PORT")]
     public_addresses: Vec<String>,
@@ -326,20 +329,24 @@ impl Setup<Config> {
 
 pub(crate) async fn init(args: InitArgs) -> Result<(), Failure> {
     let network = NetworkConfiguration {
-        is_encrypted: args.encrypt_network,
+        is_encrypted: args.encrypt_network || !args.no_encrypt_network,
         public_addresses: args.public_addresses,
+        ..NetworkConfiguration::default()
     };
     network
         .check()
         .map_err(|why| Failure::new(Exit::Usage, format!("--public-address: {why}")))?;
     let mut setup = Setup::of_node(&args.server)?;
     confirm_beside_agent()?;
-    quorate_server::prepare_founding_with(&mut setup.config, &network)
+    quorate_server::prepare_founding(&mut setup.config, &network)
         .map_err(|error| setup.refused(error))?;
-    super::network::encryption_advice(&setup.config.address(1).peer, &network)
-        .await
-        .iter()
-        .for_each(|it| warn(it));
+    if network.is_encrypted && !quorate_agent::has_wireguard().await {
+        warn(
+            "the task network is encrypted, and this machine has no WireGuard, which its agent would need\n  \
+             fix: use Linux 5.6 or newer, or install wireguard-go. On a trusted LAN, opt out with `quorate init --no-encrypt-network`, \
+             or now with: quorate network configure --no-encrypt",
+        );
+    }
     warn_about_firewall(&setup.config).await;
     let advertise = setup.config.advertise.clone();
     let running = setup.install()?;
@@ -397,7 +404,7 @@ async fn warn_about_engine(config: &quorate_agent::Config) {
     }
     let Ok(engine) = quorate_agent::check_engine(config).await else {
         warn(
-            "no usable Docker engine was found. Install and start Docker, or join with --runtime process to run tasks without containers",
+            "no usable Docker engine was found, so the agent waits for one and runs no tasks. Install and start Docker, or join with --runtime process to run tasks without containers",
         );
         return;
     };

@@ -30,7 +30,7 @@ fn encrypt() -> Command {
     let value = RowValue {
         body: Document::of(&NetworkConfiguration {
             is_encrypted: true,
-            public_addresses: Vec::new(),
+            ..NetworkConfiguration::default()
         }),
         tags: Vec::new(),
         references: Vec::new(),

@@ -143,12 +143,16 @@ impl Console {
             text,
             clock::wall(),
         )?;
+        let sign_in = token.row_id();
         let mut principal = match token.session {
             Some(session) => api.principal_of(parts, session)?,
             None => api.verifier.holder(&token.access_key_id)?,
         };
         (principal.context.source_ip, principal.context.is_tls) =
             (Some(origin(parts).address), origin(parts).is_tls);
+        if purpose == Purpose::Session {
+            principal.context.session.sign_in = Some(sign_in);
+        }
         Some(Session {
             principal,
             csrf: token.id,

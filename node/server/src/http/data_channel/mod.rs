@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{FutureExt as _, OptionFuture};
 use futures::{Sink, SinkExt as _, StreamExt as _};
 use http::header::{
     CONNECTION, HOST, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE,
@@ -41,6 +42,8 @@ const READ_BUFFER_BYTES: usize = 16 << 10;
 const TOKEN_WAIT: Duration = Duration::from_secs(5);
 /// A client that takes no output for this long is dropped.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
+
+const REVOCATION_GRACE: Duration = Duration::from_secs(2);
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
@@ -145,17 +148,29 @@ impl DataChannels {
                 Ok((grant, seat)) => (Ok(grant), (seat, drop(opening)).0),
                 Err(why) => (Err(why), opening),
             };
-            match first.protocol.as_deref() {
-                Some("quorate") => {
-                    Box::pin(native::serve(
-                        socket,
-                        &monitor,
-                        allowed,
-                        first.terminal.map(Into::into),
-                    ))
-                    .await;
+            // The session itself tells its client of a revocation, unless the client has stopped reading.
+            let revoked = OptionFuture::from(allowed.as_ref().ok().map(|grant| {
+                monitor
+                    .until_revoked(grant)
+                    .then(|()| tokio::time::sleep(REVOCATION_GRACE))
+            }));
+            let serving = async {
+                match first.protocol.as_deref() {
+                    Some("quorate") => {
+                        Box::pin(native::serve(
+                            socket,
+                            &monitor,
+                            allowed,
+                            first.terminal.map(Into::into),
+                        ))
+                        .await;
+                    }
+                    _ => Box::pin(ssm::serve(socket, &monitor, allowed)).await,
                 }
-                _ => Box::pin(ssm::serve(socket, &monitor, allowed)).await,
+            };
+            tokio::select! {
+                () = serving => {}
+                Some(()) = revoked => {}
             }
         });
         let mut response = Response::new(ResponseBody::Whole(Full::default()));

@@ -7,7 +7,6 @@
 //! | 3 | node | the exit code in decimal; the last message |
 //! | 4 | client | the terminal's size: `{"cols": 80, "rows": 24}` |
 //! | 5 | node | an error; the last message |
-//! | 6 | node | a notice for the user |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,12 +38,6 @@ pub(super) async fn serve(
         Ok(grant) => monitor.open_session(grant, terminal).await,
         Err(why) => Err((*why).to_owned()),
     };
-    if let Some(grant) = allowed
-        .ok()
-        .filter(|grant| !grant.notice.is_empty() && !grant.command.is_empty())
-    {
-        send(&mut socket, message(6, grant.notice.as_bytes())).await;
-    }
     let last = match opened {
         Ok(session) => relay(&mut socket, session).await,
         Err(why) => Some(message(5, why.as_bytes())),

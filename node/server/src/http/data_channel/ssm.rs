@@ -199,7 +199,7 @@ impl Channel {
     }
 
     /// Returns the terminal's size, and what was typed before it was known.
-    async fn handshake(&mut self, notice: &str) -> Option<(TerminalSize, Vec<u8>)> {
+    async fn handshake(&mut self) -> Option<(TerminalSize, Vec<u8>)> {
         let action = json!({"ActionType": "SessionType", "ActionParameters": {"SessionType": "InteractiveCommands", "Properties": null}});
         self.send(
             HANDSHAKE_REQUEST,
@@ -215,7 +215,7 @@ impl Channel {
         .then_some(())?;
         self.send(
             HANDSHAKE_COMPLETE,
-            json!({"HandshakeTimeToComplete": 0, "CustomerMessage": notice})
+            json!({"HandshakeTimeToComplete": 0, "CustomerMessage": ""})
                 .to_string()
                 .into(),
         )
@@ -266,7 +266,7 @@ impl Channel {
     }
 
     async fn run(&mut self, monitor: &Arc<Monitor>, grant: &Grant) -> Option<String> {
-        let (size, typed) = self.handshake(&grant.notice).await?;
+        let (size, typed) = self.handshake().await?;
         match monitor.open_session(grant, Some(size)).await {
             Ok(session) => {
                 session.input.send(Body::Stdin(typed.into())).await;

@@ -105,7 +105,9 @@ impl Token {
         Self::open(keychain, state, text, now).filter(|token| token.purpose == purpose)
     }
 
-    fn row_id(&self) -> String {
+    /// The id of the row that ends the token.
+    #[must_use]
+    pub fn row_id(&self) -> String {
         format!("{}/{}", self.access_key_id, self.id)
     }
 
@@ -127,7 +129,7 @@ impl Token {
 struct Revoked {}
 
 impl Resource for Revoked {
-    const KIND: &'static str = "quorate:revoked-console-token";
+    const KIND: &'static str = quorate_services_base::access::ENDED_SIGN_IN;
 }
 
 /// CreateConsoleLink. It needs no permission, because the caller could sign in with the key itself.
@@ -188,6 +190,25 @@ pub(super) fn revoke(
     }
     let mut row = Record::new(&token.row_id(), Revoked {});
     row.expires_at = Some(token.expires_at.plus_ms(CLOCK_MARGIN_MS));
+    changes.put(&row);
+    Ok(Empty {})
+}
+
+/// SignOut ends the caller's own sign-in, with everything that runs under it.
+pub(super) fn sign_out(
+    cx: &Context<'_>,
+    _: IgnoredAny,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let id = cx.caller.context.session.sign_in.as_ref().ok_or_else(|| {
+        Exception::invalid_parameter("These credentials do not come from a sign-in. To revoke an access key, disable or delete it.")
+    })?;
+    let mut row = Record::upsert(cx.state, id, Revoked {});
+    // A role that was assumed at the end of the sign-in can last as long again.
+    row.expires_at = Some(
+        cx.now
+            .plus_ms(2 * Purpose::Session.lifetime_ms() + CLOCK_MARGIN_MS),
+    );
     changes.put(&row);
     Ok(Empty {})
 }

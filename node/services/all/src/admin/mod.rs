@@ -109,7 +109,7 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeQuotas", "*", handler!(read, quorate_services_base::quotas::describe)).point_in_time(),
     row("SetQuota", "*", handler!(write, quorate_services_base::quotas::set)).since(StateVersion::RESILIENCE),
     row("WatchEvents", "cluster/{cluster}", Local(permission_only)),
-    row("SaveBackup", "*", Read(permission_only)).audited(true).point_in_time(),
+    row("SaveBackup", "*", Read(new_backup_key)).audited(true).point_in_time(),
     row("ReadPastState", "*", Local(permission_only)),
     row("DescribeTaskOutput", "task/{cluster}/{tasks}", Read(output::describe)).point_in_time(),
     row("ReadTaskLogs", "cluster/{cluster}", handler!(monitor_input, quorate_services_monitoring::logs::tasks::read)),
@@ -151,6 +151,7 @@ const OPERATIONS: &[Operation] = &[
     row("PlanProject", "cluster/{cluster}", ExpensiveRead(|cx, input| typed::read(cx, input, crate::projects::plan))),
     row("ApplyProject", "cluster/{cluster}", handler!(write, crate::projects::apply)).since(StateVersion::PROJECTS),
     row("DescribeProjects", "cluster/{cluster}", handler!(read, crate::projects::describe)).point_in_time(),
+    row("CreateNetworkResource", "*", handler!(write, quorate_services_network::ec2::given_ids::create)).since(StateVersion::NETWORK),
     row("ConfigureNetwork", "*", handler!(write, network::configure)).since(StateVersion::SITES),
     row("StartNetworkCheck", "*", handler!(write, network::start_check)).since(StateVersion::NETWORK),
     row("DescribeNetwork", "*", handler!(read, network::describe)).point_in_time(),
@@ -179,6 +180,7 @@ const OPERATIONS: &[Operation] = &[
     row("ValidateTaskDefinition", "*", Read(unsupported::validate)).point_in_time(),
     row("DescribeSettings", "*", Local(settings::describe)),
     row("CreateConsoleLink", "*", handler!(local, console::create_link)).audited(true),
+    row("SignOut", "*", handler!(write, console::sign_out)).since(StateVersion::AUTOMATION),
     row("RevokeConsoleToken", "*", handler!(write, console::revoke)).since(StateVersion::AUTOMATION),
     row("DescribeAccess", "*", handler!(local, access::describe)),
     row("SearchTasks", "*", ExpensiveRead(|cx, input| typed::read(cx, input, search::tasks))).point_in_time(),
@@ -190,7 +192,14 @@ const OPERATIONS: &[Operation] = &[
     row("DescribePlan", "cluster/{cluster}", ExpensiveRead(forecast::describe)).point_in_time(),
 ];
 
-/// The handler of operations that exist only to name a permission: for `GET /events`, `GET /backup` and the header `X-Quorate-At`.
+/// SaveBackup names the permission for `GET /backup`. It returns the key with which the client encrypts that download.
+fn new_backup_key(cx: &Context<'_>, _: Input) -> Result<Bytes, Exception> {
+    Ok(crate::json_body(
+        &serde_json::json!({"fileKey": crate::keychain::FileKey::new(cx.keychain)}),
+    ))
+}
+
+/// The handler of operations that exist only to name a permission: for `GET /events` and the header `X-Quorate-At`.
 fn permission_only(_: &Context<'_>, _: Input) -> Result<Bytes, Exception> {
     Ok(Bytes::from_static(b"{}"))
 }

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
 use quorate_core::documents::Document;
 use quorate_core::ids::InstanceId;
-use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE, rows};
+use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE};
 use quorate_core::state::{Instance, Task};
 use quorate_core::table::RowKey;
 use quorate_core::{Command, State};
@@ -53,6 +54,8 @@ pub(super) struct Scope {
 pub(super) struct ConfigureRequest {
     encrypted: Option<bool>,
     public_addresses: Option<Vec<String>>,
+    outside_proxies: Option<Vec<Ipv4Net>>,
+    drill_destinations: Option<Vec<Ipv4Net>>,
 }
 
 /// Changes the members that the request has.
@@ -64,7 +67,21 @@ pub(super) fn configure(
     let key = RowKey::new(NetworkConfiguration::KIND, NetworkConfiguration::ID);
     let mut record = Record::try_at(cx.state, &key)?
         .unwrap_or_else(|| Record::with_key(key, NetworkConfiguration::default()));
-    record.data.is_encrypted = request.encrypted.unwrap_or(record.data.is_encrypted);
+    if let Some(is_encrypted) = request.encrypted {
+        record.data.is_encrypted = is_encrypted;
+        record.data.is_encryption_declined = !is_encrypted;
+    }
+    if let Some(ranges) = request.outside_proxies {
+        record.data.outside_proxies = ranges.iter().map(Ipv4Net::trunc).collect();
+    }
+    if let Some(ranges) = request.drill_destinations {
+        if cx.state.mode() != quorate_core::restoration::Mode::Drill {
+            return Err(Exception::invalid_parameter(
+                "This cluster is not a restore drill, so its tasks may reach every address.",
+            ));
+        }
+        record.data.drill_destinations = ranges.iter().map(Ipv4Net::trunc).collect();
+    }
     if let Some(addresses) = request.public_addresses {
         record.data.public_addresses = addresses;
     }
@@ -77,6 +94,16 @@ fn settings(configuration: NetworkConfiguration) -> admin::NetworkSettings {
     admin::NetworkSettings {
         encrypted: configuration.is_encrypted,
         public_addresses: configuration.public_addresses,
+        outside_proxies: configuration
+            .outside_proxies
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        drill_destinations: configuration
+            .drill_destinations
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
     }
 }
 
@@ -159,31 +186,25 @@ fn current_problems<'a>(
     })
 }
 
-pub(super) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Network, Exception> {
-    let mut unenforced: BTreeMap<&str, u64> = BTreeMap::new();
-    for network in cx
-        .state
-        .tasks()
-        .filter(|task| task.holds_resources())
-        .filter_map(|task| task.network.as_ref())
-    {
-        network
-            .unenforced_groups
-            .iter()
-            .for_each(|id| *unenforced.entry(id).or_default() += 1);
-    }
-    let unenforced = unenforced.into_iter().map(|(id, tasks)| {
-        let reason = if rows::vpc_of_group(cx.state, id).is_some() {
-            "their cluster had no task network when they started"
-        } else {
-            "the group is unknown"
-        };
-        admin::UnenforcedGroup {
-            group_id: id.to_owned(),
-            task_count: tasks,
-            reason: reason.to_owned(),
+/// The number of running tasks for which each security group is not enforced.
+fn unenforced_groups(state: &State) -> BTreeMap<&str, u64> {
+    let mut unenforced = BTreeMap::new();
+    for task in state.tasks().filter(|task| task.holds_resources()) {
+        for id in state.unenforced_groups(task) {
+            *unenforced.entry(id.as_str()).or_default() += 1;
         }
-    });
+    }
+    unenforced
+}
+
+pub(super) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Network, Exception> {
+    let unenforced = unenforced_groups(cx.state)
+        .into_iter()
+        .map(|(id, task_count)| admin::UnenforcedGroup {
+            group_id: id.to_owned(),
+            task_count,
+            reason: "they run outside the task network".to_owned(),
+        });
     Ok(admin::Network {
         settings: settings(cx.state.network_configuration()),
         instances: instances(cx.state)

@@ -194,7 +194,10 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
         Condition::problem("Runtime down", &*outage.error)
     } else if let Some(impairment) = instance.impairment(cx.now) {
         Condition::problem("Impaired", impairment.cause)
-    } else if instance.enabled_network().is_none() && cx.state.encrypts_network() {
+    } else if instance.enabled_network().is_none()
+        && cx.state.encrypts_network()
+        && !instance.is_on_loopback()
+    {
         let why = instance
             .attribute(PROBLEM_ATTRIBUTE)
             .unwrap_or("its agent does not support it");

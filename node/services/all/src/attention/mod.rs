@@ -6,6 +6,7 @@ mod experiments;
 mod images;
 pub(crate) mod instances;
 mod jobs;
+mod network;
 mod nodes;
 pub(crate) mod notifications;
 pub(crate) mod replicas;
@@ -210,6 +211,7 @@ pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> 
     let mut items: Vec<Item> = nodes.iter().flat_map(nodes::items).collect();
     items.extend(nodes::two_voters(nodes));
     items.extend(instances::items(cx));
+    items.extend(network::items(cx.state));
     items.extend(services::items(cx));
     items.extend(resources::items(cx));
     items.extend(rows::items(cx, checked));
@@ -265,6 +267,7 @@ pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<
     let mut hints = Vec::new();
     for (kind, of_kind) in [
         (Kind::Backup, backups::hints(cx)),
+        (Kind::Fleet, network::hints(cx.state)),
         (Kind::Group, instances::hints(cx)),
         (Kind::Experiment, experiments::hints(cx)),
     ] {

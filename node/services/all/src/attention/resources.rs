@@ -36,7 +36,14 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
             Condition::problem("Deny not applied", why),
         )
     });
+    let file_systems = quorate_services_volumes::efs::with_unenforced_policy(cx.state).into_iter().map(|id| {
+        let detail = format!(
+            "Quorate cannot enforce the file system's policy. Restrict the share on its server, and then run: aws efs delete-file-system-policy --file-system-id {id}"
+        );
+        Item::new(Kind::Policy, id, Condition::problem("Policy not applied", detail))
+    });
     balancers
+        .chain(file_systems)
         .chain(undelivered_logs(cx))
         .chain(policies)
         .chain(certificates)

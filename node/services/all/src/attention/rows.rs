@@ -81,7 +81,7 @@ const TYPES: &[RowType] = &[
     of::<ec2::VpcEndpoint>(),
     of::<quorate_services_network::ec2::dhcp::DhcpOptions>(),
     of::<quorate_services_network::ec2::key_pairs::KeyPair>(),
-    of::<quorate_services_network::ec2::peering::Peering>(),
+    of::<ec2::Peering>(),
     with_parts::<
         quorate_services_network::ec2::launch_templates::LaunchTemplate,
         quorate_services_network::ec2::launch_templates::Version,
@@ -140,6 +140,7 @@ const TYPES: &[RowType] = &[
     of::<quorate_services_volumes::volumes::destinations::Destination>(),
     of::<quorate_services_volumes::volumes::off_site::OffSite>(),
     of::<quorate_core::restoration::Restoration>(),
+    of::<quorate_core::state::DataHome>(),
     of::<quorate_services_volumes::volumes::repository::File>(),
     of::<quorate_services_volumes::volumes::rows::Job>(),
     of::<quorate_services_volumes::volumes::rows::Step>(),

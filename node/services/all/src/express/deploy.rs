@@ -175,6 +175,7 @@ impl Deployer<'_, '_> {
                 &self.key.cluster,
                 own,
                 definition::port(definition)?,
+                self.row.ingress.is_private,
             )
         } else {
             Ok(Value::Null)

@@ -2,8 +2,9 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::ids::ClusterName;
-use quorate_resources::ec2::{COMPOSE_NETWORK_TAG, EXPRESS_SUBNET_TAG};
+use quorate_resources::ec2::{COMPOSE_NETWORK_TAG, EXPRESS_SUBNET_TAG, SecurityGroup};
 use quorate_responses::ec2;
+use quorate_services_base::records::Record;
 use serde_json::{Value, json};
 
 use super::row::Network;
@@ -11,6 +12,8 @@ use crate::steps::Steps;
 
 /// The range of the VPC that is created when there is no default VPC.
 const CIDR: &str = "10.254.0.0/16";
+/// The description of the security groups that open a service's port.
+const DESCRIPTION: &str = "The port of Express services";
 
 fn filters(all: &[(&str, &str)]) -> Value {
     json!({"Filters": Vec::from_iter(all.iter().map(|(name, value)| json!({"Name": name, "Values": [value]})))})
@@ -79,11 +82,27 @@ pub(super) fn configuration(
     cluster: &ClusterName,
     network: &mut Network,
     port: u16,
+    is_private: bool,
 ) -> Result<Value, Exception> {
-    let (defaults, name) = (
-        default_subnets(steps)?,
-        format!("express {port} {:.200}", cluster.as_str()),
+    let defaults = default_subnets(steps)?;
+    let is_added = |id: &String| {
+        Record::<SecurityGroup>::get(&steps.state, id)
+            .is_some_and(|it| it.data.description == DESCRIPTION)
+    };
+    let named = Vec::from_iter(
+        network
+            .security_groups
+            .iter()
+            .filter(|id| !is_added(id))
+            .cloned(),
     );
+    // Groups only add permissions, so a port that is open to the cluster would undo the groups that the user has named.
+    let admitted = match (named.is_empty(), is_private) {
+        (true, _) => "",
+        (false, true) => " from the internal balancer",
+        (false, false) => " from the balancer",
+    };
+    let name = format!("express {port} {:.200}{admitted}", cluster.as_str());
     if network.subnets.is_empty() {
         network.subnets = defaults.iter().map(|it| it.subnet_id.clone()).collect();
     }
@@ -94,19 +113,23 @@ pub(super) fn configuration(
     let group = if let Some(found) = found.security_groups.pop() {
         found.group_id
     } else {
-        let body = json!({"VpcId": defaults[0].vpc_id, "GroupName": name, "Description": "The port of Express services", "TagSpecifications": tagged("security-group", COMPOSE_NETWORK_TAG, &name)});
+        let body = json!({"VpcId": defaults[0].vpc_id, "GroupName": name, "Description": DESCRIPTION, "TagSpecifications": tagged("security-group", COMPOSE_NETWORK_TAG, &name)});
         let id = steps
             .call::<ec2::CreateSecurityGroupResult>("ec2:CreateSecurityGroup", body)?
             .group_id;
-        steps.write("ec2:AuthorizeSecurityGroupIngress", json!({"GroupId": id, "IpPermissions": [{"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}]}))?;
+        let mut rule = json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port});
+        if named.is_empty() {
+            rule["IpRanges"] = json!([{"CidrIp": "0.0.0.0/0"}]);
+        } else {
+            let balancer = crate::ingress::balancer(steps, is_private)?;
+            rule["UserIdGroupPairs"] = json!([{"GroupId": crate::ingress::balancer_group(steps, &balancer, &defaults[0].vpc_id)?}]);
+        }
+        steps.write(
+            "ec2:AuthorizeSecurityGroupIngress",
+            json!({"GroupId": id, "IpPermissions": [rule]}),
+        )?;
         id
     };
-    let groups = Vec::from_iter(
-        network
-            .security_groups
-            .iter()
-            .filter(|it| **it != group)
-            .chain([&group]),
-    );
+    let groups = [named, vec![group]].concat();
     Ok(json!({"awsvpcConfiguration": {"subnets": network.subnets, "securityGroups": groups}}))
 }

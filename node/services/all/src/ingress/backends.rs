@@ -166,7 +166,7 @@ impl Backend<'_> {
         Ok(group.target_group_arn)
     }
 
-    /// Lets the balancer reach the container's port. A security group that the cluster does not know filters nothing.
+    /// Lets the balancer reach the container's port.
     pub(crate) fn admit(
         &self,
         steps: &mut Steps<'_>,
@@ -236,7 +236,7 @@ fn is_of_project(state: &State, vpc: &str) -> bool {
 }
 
 /// Finds or attaches a security group of the balancer. The rules of any VPC can name such a group.
-fn balancer_group(
+pub(crate) fn balancer_group(
     steps: &mut Steps<'_>,
     balancer: &Balancer,
     tasks_vpc: &str,

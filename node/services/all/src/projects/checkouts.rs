@@ -95,9 +95,11 @@ pub(super) fn foreign_source(
     }
     // A rollback brings back a variable that was removed. No checkout owns that variable.
     let sets_it = |it: &&Specification| {
-        it.services
-            .iter()
-            .any(|it| members(&it.definition).contains_key(path))
+        it.services.iter().any(|it| {
+            members(&it.definition).keys().any(
+                |set| matches!(&set[..], [_, owner, _, name] if (owner, name) == (container, key)),
+            )
+        })
     };
     let was_rolled_back = project
         .versions

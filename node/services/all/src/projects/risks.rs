@@ -87,12 +87,8 @@ impl Pass<'_> {
             .replicas
             .filter(|it| *it > 0 && is_stateful(service))?;
         let found = self.existing(service).filter(|it| can_become(it, service));
-        if let Some(found) = found.filter(|it| it.spec.desired_count > 0) {
-            let now = u32::try_from(found.spec.desired_count).ok()?;
-            let first_routed = (0..now).find(|index| state.is_routed(found, *index))?;
-            return (service.sets_replicas && first_routed >= count).then(|| {
-                format!("services.{name}: scaling from {now} to {count} would stop replica {first_routed}, which passes the route check and may have the newest data. First make a replica with an index below {count} the primary, or keep the number with `quorate up --scale {name}={now}`.")
-            });
+        if found.is_some_and(|it| it.spec.desired_count > 0) {
+            return None;
         }
         let omitted = Vec::from_iter(
             mounts::sticky_volumes(&service.definition)
@@ -333,11 +329,25 @@ impl Pass<'_> {
             .first()
             .is_some_and(|it| !missing_files(it, &self.specification.origin.files).is_empty());
         let mut risks = Vec::new();
-        for (path, old) in members(&wanted.running)
-            .iter()
-            .filter(|it| it.0.get(2).is_some_and(|it| it == "environment"))
-        {
-            let old = text(&old["value"]);
+        for (path, old) in &members(&wanted.running) {
+            // A value from outside the Compose file is a secret, which is never empty.
+            let (container, name, old) = match &path[..] {
+                [_, container, list, name] if list == "environment" => {
+                    (container, name, text(&old["value"]))
+                }
+                [_, container, list, name]
+                    if list == "secrets" && is_variable(name, old, &self.project.name) =>
+                {
+                    (container, name, "?")
+                }
+                _ => continue,
+            };
+            let in_list =
+                |list: &str| ["containerDefinitions", container, list, name].map(str::to_owned);
+            if next.contains_key(&in_list("secrets")[..]) {
+                continue;
+            }
+            let path = &in_list("environment")[..];
             let new = next.get(path).map(|it| text(&it["value"]));
             if !old.is_empty() && (new == Some("") || new.is_none() && lacks_files)
                 || may_be_partial && new.unwrap_or_default().len() < old.len()
@@ -584,4 +594,11 @@ fn gained_host_access(service: &Service, wanted: &Wanted) -> Option<String> {
         "services.{}: the service gains access to its host ({gained}), and has settings that are not from the file, such as {kept}. Review those settings, or drop them with --reset.",
         service.name
     ))
+}
+
+/// Whether `up` has moved one of the project's variables into this entry of a container's `secrets`.
+fn is_variable(name: &str, secret: &Value, project: &str) -> bool {
+    !name.starts_with(quorate_resources::extensions::ARGUMENT_PREFIX)
+        && text(&secret["valueFrom"])
+            .contains(&format!("{}env/", super::uploads::secrets_prefix(project)))
 }

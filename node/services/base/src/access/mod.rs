@@ -3,6 +3,7 @@
 mod administrators;
 mod author;
 pub mod conditions;
+mod credential;
 mod ecs_conditions;
 mod key_stamp;
 mod needs;
@@ -17,6 +18,7 @@ use serde_json::{Map, Value};
 
 pub use self::administrators::{check_administrator_remains, may_remove_administrator};
 pub use self::author::Author;
+pub use self::credential::{Credential, ENDED_SIGN_IN};
 pub use self::key_stamp::KeyStamp;
 pub use self::key_stamp::is_active;
 pub use self::needs::Need;
@@ -35,12 +37,13 @@ const TEXT_BYTES_MAX: usize = 2048;
 pub const LIST_MAX: usize = 1000;
 
 /// Operations that give callers nothing beyond their own rights.
-const OPEN_TO_ALL: [&str; 6] = [
+const OPEN_TO_ALL: [&str; 7] = [
     "GetCallerIdentity",
     "DescribeAccess",
     "DescribeHistory",
     "CreateConsoleLink",
     "RevokeConsoleToken",
+    "SignOut",
     // The token in the link authorizes this call.
     "FollowSubscriptionLink",
 ];

@@ -25,6 +25,8 @@ pub struct Need {
     pub trust: Option<Policy>,
     /// The resource's own policy, which can allow or deny by itself.
     pub resource_policy: Option<Policy>,
+    /// Whether `resource_policy` must allow the caller or the caller's account, as a key policy must.
+    pub is_resource_policy_required: bool,
     /// If set, only an explicit Deny rejects the call.
     pub is_allowed_by_default: bool,
     /// An alternative permission that is also sufficient.
@@ -41,6 +43,7 @@ impl Need {
             keys: Keys::default(),
             trust: None,
             resource_policy: None,
+            is_resource_policy_required: false,
             is_allowed_by_default: false,
             fallback: None,
             is_absent: false,

@@ -121,8 +121,9 @@ fn check_resource_policy(
         account,
     ];
     let decide = |names| evaluate([("of the resource", policy)], &request(need, keys, names));
-    if let denied @ Decision::ExplicitDeny(..) = decide(&names) {
-        reason(denied, "resource-based", need)?;
+    let decision = decide(&names);
+    if need.is_resource_policy_required || matches!(decision, Decision::ExplicitDeny(..)) {
+        reason(decision, "resource-based", need)?;
     }
     Ok(matches!(decide(&names[..3]), Decision::Allowed(..)))
 }
@@ -234,6 +235,7 @@ impl Subject {
     pub fn of(cx: &Context<'_>) -> Self {
         let (caller, session) = (cx.caller, &cx.caller.context.session);
         let identity = match &session.role_id {
+            _ if super::credential::has_signed_out(cx.state, &caller.context) => Identity::Nobody,
             Some(_) if is_revoked(cx) => Identity::Nobody,
             Some(id) => {
                 let name = caller.arn.split('/').nth(1).unwrap_or_default();

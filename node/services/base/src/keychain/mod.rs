@@ -28,7 +28,7 @@ use sha2::Sha256;
 pub use self::file::KeyFileError;
 pub use self::file::{remove_secret, write_secret};
 pub use self::invited::TokenSecret;
-pub use self::stream::{Encryptor, decrypted, decrypted_with};
+pub use self::stream::{Encryptor, FileKey, decrypted, decrypted_with};
 
 /// The length of a root key, and of a derived key.
 pub const KEY_BYTES: usize = 32;

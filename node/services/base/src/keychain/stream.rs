@@ -1,7 +1,7 @@
 //! Encrypts a backup with a key file: XChaCha20-Poly1305 in the STREAM construction, so that cutting or reordering is detected.
 //!
 //! The file consists of `qrenc001`, the key's fingerprint, a random nonce prefix, and frames. Each frame has a flag that marks
-//! the last frame, a length, and the ciphertext.
+//! the last frame, a length, and the ciphertext. A file that starts with `qrenc002` has a key of its own; see [`FileKey`].
 
 use std::borrow::Borrow;
 use std::io::{self, BufRead, Read, Write};
@@ -9,10 +9,13 @@ use std::io::{self, BufRead, Read, Write};
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
 
-use super::{FINGERPRINT_DIGITS, Key, Keychain, NONCE_BYTES, derived};
+use serde::{Deserialize, Serialize};
+
+use super::{FINGERPRINT_DIGITS, KEY_BYTES, Key, Keychain, NONCE_BYTES, derived};
 use crate::entropy;
 
 const MAGIC: &[u8; 8] = b"qrenc001";
+const FILE_KEY_MAGIC: &[u8; 8] = b"qrenc002";
 const PREFIX_BYTES: usize = 16;
 const FRAME_BYTES: usize = 64 * 1024;
 const TAG_BYTES: usize = 16;
@@ -23,10 +26,59 @@ struct Frames {
     count: u64,
 }
 
+/// The key of one backup file. It derives from the key file and from the file's nonce prefix, so a node can give it to a client that
+/// has no key file, and the client learns nothing about other backups.
+#[derive(Serialize, Deserialize)]
+pub struct FileKey {
+    fingerprint: String,
+    prefix: [u8; PREFIX_BYTES],
+    key: [u8; KEY_BYTES],
+}
+
+impl FileKey {
+    /// The key for a new file.
+    #[must_use]
+    pub fn new(keychain: &Keychain) -> Self {
+        Self::of(&keychain.current(), entropy::bytes())
+    }
+
+    fn of(key: &Key, prefix: [u8; PREFIX_BYTES]) -> Self {
+        Self {
+            fingerprint: key.fingerprint.clone(),
+            prefix,
+            key: derived(&key.root, &format!("backup {}", hex::encode(prefix))),
+        }
+    }
+
+    /// Writes the file's header. The key must encrypt only this one file.
+    pub fn encryptor<W: Write>(&self, mut to: W) -> io::Result<Encryptor<W>> {
+        to.write_all(&[FILE_KEY_MAGIC, self.fingerprint.as_bytes(), &self.prefix].concat())?;
+        Ok(Encryptor {
+            to,
+            frames: self.frames(),
+            pending: Vec::new(),
+        })
+    }
+
+    /// Reads the file that this key has encrypted.
+    pub fn decrypted<'a>(&self, mut from: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+        from.read_exact(&mut [0; MAGIC.len() + FINGERPRINT_DIGITS + PREFIX_BYTES])?;
+        Ok(Decryptor::boxed(from, self.frames()))
+    }
+
+    fn frames(&self) -> Frames {
+        Frames::with_key(self.key, self.prefix)
+    }
+}
+
 impl Frames {
     fn new(key: &Key, prefix: [u8; PREFIX_BYTES]) -> Self {
+        Self::with_key(derived(&key.root, "backups"), prefix)
+    }
+
+    fn with_key(key: [u8; KEY_BYTES], prefix: [u8; PREFIX_BYTES]) -> Self {
         Self {
-            cipher: XChaCha20Poly1305::new(&derived(&key.root, "backups").into()),
+            cipher: XChaCha20Poly1305::new(&key.into()),
             prefix,
             count: 0,
         }
@@ -112,7 +164,7 @@ pub fn decrypted<'a>(
     mut from: impl BufRead + 'a,
     keychain: impl FnOnce() -> Result<Keychain, String>,
 ) -> io::Result<Box<dyn Read + 'a>> {
-    if !from.fill_buf()?.starts_with(MAGIC) {
+    if !is_encrypted(from.fill_buf()?) {
         return Ok(Box::new(from));
     }
     decryptor(from, keychain)
@@ -133,7 +185,7 @@ fn decryptor<'a, K: Borrow<Keychain>>(
     let (mut head, mut prefix) = ([0; MAGIC.len() + FINGERPRINT_DIGITS], [0; PREFIX_BYTES]);
     from.read_exact(&mut head)
         .and_then(|()| from.read_exact(&mut prefix))?;
-    if !head.starts_with(MAGIC) {
+    if !is_encrypted(&head) {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "it is damaged, or not encrypted",
@@ -152,15 +204,31 @@ fn decryptor<'a, K: Borrow<Keychain>>(
             keychain.current_fingerprint()
         ))
     })?;
-    Ok(Box::new(Decryptor {
-        from,
-        frames: Frames::new(&key, prefix),
-        plain: io::Cursor::default(),
-        has_ended: false,
-    }))
+    let frames = if head.starts_with(FILE_KEY_MAGIC) {
+        FileKey::of(&key, prefix).frames()
+    } else {
+        Frames::new(&key, prefix)
+    };
+    Ok(Decryptor::boxed(from, frames))
+}
+
+fn is_encrypted(start: &[u8]) -> bool {
+    start.starts_with(MAGIC) || start.starts_with(FILE_KEY_MAGIC)
 }
 
 impl<R: Read> Decryptor<R> {
+    fn boxed<'a>(from: R, frames: Frames) -> Box<dyn Read + 'a>
+    where
+        R: 'a,
+    {
+        Box::new(Self {
+            from,
+            frames,
+            plain: io::Cursor::default(),
+            has_ended: false,
+        })
+    }
+
     fn read_frame(&mut self) -> io::Result<()> {
         let damaged = || {
             io::Error::new(

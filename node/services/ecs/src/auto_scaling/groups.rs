@@ -11,7 +11,7 @@ use quorate_resources::ec2::Subnet;
 use quorate_services_base::context::Context;
 use quorate_services_base::json::{items, text};
 use quorate_services_base::records::{Changes, Record, refuse_members};
-use quorate_services_base::request::{derived_uuid, error, validation};
+use quorate_services_base::request::{error, validation};
 use quorate_services_network::ec2::launch_templates;
 use serde_json::{Value, json};
 
@@ -302,11 +302,15 @@ pub(super) fn describe_activities(cx: &Context<'_>, request: Value) -> Result<Va
     Ok(json!({"Activities": [], "InstanceRefreshes": []}))
 }
 
+/// StartInstanceRefresh. A success would tell a pipeline that a patched image has been rolled out.
 pub(super) fn refresh(
     cx: &Context<'_>,
     request: Value,
     _: &mut Changes,
 ) -> Result<Value, Exception> {
     named(cx, &request)?;
-    Ok(json!({"InstanceRefreshId": derived_uuid(cx.request)}))
+    Err(Exception::new(
+        quorate_aws::exception::Kind::UnsupportedFeature,
+        "Quorate cannot replace a group's machines. To update them in place, run: quorate instance roll",
+    ))
 }

@@ -35,7 +35,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, list, "DescribeAutoScalingGroups", "*", groups::describe),
         operation!(NAME, list, "DescribeAutoScalingInstances", "*", groups::describe_instances),
         operation!(NAME, read, "DescribeScalingActivities", "*", groups::describe_activities),
-        operation!(NAME, write, "StartInstanceRefresh", "autoScalingGroup/{AutoScalingGroupName}", groups::refresh).since(SINCE).stored_only("No machine is replaced. Use `quorate instance roll`."),
+        operation!(NAME, write, "StartInstanceRefresh", "autoScalingGroup/{AutoScalingGroupName}", groups::refresh).since(SINCE),
         operation!(NAME, read, "DescribeInstanceRefreshes", "*", groups::describe_activities),
         operation!(NAME, write, "SuspendProcesses", "autoScalingGroup/{AutoScalingGroupName}", group_lists::suspend).since(SINCE),
         operation!(NAME, write, "ResumeProcesses", "autoScalingGroup/{AutoScalingGroupName}", group_lists::suspend).since(SINCE),

@@ -86,6 +86,7 @@ pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception>
     let spec =
         DefinitionSpec::parse(input.object()).map_err(|error| refusals::definition(&error))?;
     quorate_services_volumes::volumes::policy::check_labels(input.object())?;
+    super::labels::check(input.object())?;
     quorate_services_volumes::volumes::policy::check_labels_readable(cx.state, input.object())?;
     fill_in(&mut input, &spec);
     Ok(Intent::Change(Command::RegisterDefinition {

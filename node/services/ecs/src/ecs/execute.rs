@@ -42,8 +42,12 @@ pub struct Grant {
     pub user: Option<String>,
     /// The port to forward. 0 when running a command.
     pub port: u16,
-    /// To be shown to the user when the session starts; may be empty.
+    /// Always empty. A node of 0.3.0 rejects a token without this member, and may serve the session during an upgrade.
+    #[serde(default)]
     pub notice: String,
+    /// The session ends when these credentials are revoked.
+    #[serde(default)]
+    pub credential: quorate_services_base::access::Credential,
     expires_at: Millis,
 }
 
@@ -208,6 +212,7 @@ fn session(
 ) -> Result<Value, Exception> {
     version::admit(cx.state, StateVersion::MONITORING)
         .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
+    check_configuration(cx, task)?;
     let instance = cx.state.instance(&task.instance);
     let obstacle = [
         (
@@ -246,7 +251,13 @@ fn session(
         command,
         user: user.map(str::to_owned),
         port,
-        notice: notice(cx, task),
+        notice: String::new(),
+        credential: quorate_services_base::access::Credential::of(
+            cx.state,
+            &cx.caller.arn,
+            &cx.caller.access_key_id,
+            &cx.caller.context,
+        ),
         expires_at: cx.now.plus_ms(TOKEN_MS),
     };
     let token = cx.keychain.seal_token(TOKEN_NAME, &grant);
@@ -255,8 +266,8 @@ fn session(
     )
 }
 
-/// A warning for the user if the cluster configures session logging or encryption, which Quorate does not apply.
-fn notice(cx: &Context<'_>, task: &Task) -> String {
+/// Refuses a session that the cluster wants recorded or encrypted with KMS. Quorate does neither.
+fn check_configuration(cx: &Context<'_>, task: &Task) -> Result<(), Exception> {
     let document = cx
         .state
         .cluster(&task.cluster)
@@ -268,7 +279,15 @@ fn notice(cx: &Context<'_>, task: &Task) -> String {
             .as_str()
             .is_some_and(|id| !id.is_empty())
     {
-        return "The cluster's executeCommandConfiguration is not applied: this session is not recorded, and not encrypted with KMS.".to_owned();
+        return Err(Exception::new(
+            Kind::UnsupportedFeature,
+            format!(
+                "The cluster's executeCommandConfiguration has logging=OVERRIDE or a kmsKeyId, but Quorate neither records sessions nor encrypts \
+                 them with KMS. To allow sessions, which use TLS and whose commands are in the audit log, run: \
+                 aws ecs update-cluster --cluster {} --configuration 'executeCommandConfiguration={{logging=NONE}}'",
+                task.cluster
+            ),
+        ));
     }
-    String::new()
+    Ok(())
 }

@@ -11,6 +11,7 @@ pub mod deletion;
 pub mod execute;
 pub mod express;
 pub mod instances;
+mod labels;
 pub mod launch;
 mod launch_volumes;
 pub mod model;

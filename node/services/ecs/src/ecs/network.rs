@@ -1,5 +1,5 @@
-//! Validates `networkConfiguration`. ECS requires it for the network mode `awsvpc`, and rejects it for other modes. Subnets and
-//! security groups need not exist, but the existing ones must belong to one VPC.
+//! Validates `networkConfiguration`. ECS requires it for the network mode `awsvpc`, and rejects it for other modes. The subnets
+//! and security groups must exist, and must belong to one VPC.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_length;
@@ -72,6 +72,9 @@ fn check_ids(state: &State, request: &NetworkRequest) -> Result<(), Exception> {
             "Subnets must belong to the same VPC.",
         ));
     }
+    if state.is_migrated() {
+        check_known(state, request, vpc.clone())?;
+    }
     for id in &request.security_groups {
         if state
             .table()
@@ -100,4 +103,41 @@ fn check_ids(state: &State, request: &NetworkRequest) -> Result<(), Exception> {
         }
     }
     Ok(())
+}
+
+/// Rejects unknown ids with ECS's messages, followed by the command that creates all of them.
+fn check_known(
+    state: &State,
+    request: &NetworkRequest,
+    vpc: Option<String>,
+) -> Result<(), Exception> {
+    let subnets = Vec::from_iter(
+        request
+            .subnets
+            .iter()
+            .filter(|id| !rows::exists(state, rows::SUBNET, id)),
+    );
+    let groups = Vec::from_iter(
+        request
+            .security_groups
+            .iter()
+            .filter(|id| !rows::exists(state, rows::GROUP, id)),
+    );
+    let refusal = match (subnets.first(), groups.first()) {
+        (Some(id), _) => format!(
+            "Error retrieving subnet information for [{id}]: The subnet ID '{id}' does not exist (ErrorCode: InvalidSubnetID.NotFound)."
+        ),
+        (None, Some(id)) => format!(
+            "Error retrieving security group information for [{id}]: The security group '{id}' does not exist (ErrorCode: InvalidGroup.NotFound)."
+        ),
+        (None, None) => return Ok(()),
+    };
+    let vpc = vpc.or_else(|| {
+        request
+            .security_groups
+            .iter()
+            .find_map(|id| rows::vpc_of_group(state, id))
+    });
+    let advice = rows::creation_advice(subnets.into_iter().chain(groups), vpc.as_deref());
+    Err(Exception::invalid_parameter(format!("{refusal} {advice}")))
 }

@@ -162,9 +162,12 @@ pub(crate) fn update_status(
         Status::Pending => ("PENDING", None),
         Status::Running => ("UPDATING", None),
         Status::Succeeded => ("UPDATED", None),
-        Status::Failed { error, output } => (
+        // Every viewer can read this reason, and the output of a root command may have passwords.
+        Status::Failed { error, .. } => (
             "FAILED",
-            Some(format!("The update hook failed: {error}\n{output}")),
+            Some(format!(
+                "The update hook failed: {error}. Its output is in hook/output in the agent's data directory."
+            )),
         ),
     })
 }

@@ -5,8 +5,8 @@ use quorate_aws::input::check_at_most;
 use quorate_core::state::{Instance, InstanceStatus};
 use quorate_responses::admin;
 use quorate_services_base::context::Context;
-use quorate_services_base::json;
 use quorate_services_base::records::{Changes, Record};
+use quorate_services_base::{access, json};
 use serde::Deserialize;
 
 use super::hooks;
@@ -224,11 +224,21 @@ fn shown(cx: &Context<'_>, roll: &Roll) -> admin::OneRoll {
             task_count: cx.state.live_task_count(&member.instance) as u64,
         }
     };
+    // A hook runs as root, so its output may have passwords.
+    let may_read_output = access::check(
+        cx,
+        access::on_cluster(cx, "quorate:StartInstanceRoll", &roll.cluster),
+    )
+    .is_ok();
     let roll = admin::Roll {
         hook: roll.hook.clone(),
         status: json::name(roll.status),
         reason: roll.reason.clone(),
-        output: roll.output.clone(),
+        output: if may_read_output {
+            roll.output.clone()
+        } else {
+            Default::default()
+        },
         started_at: roll.started_at.as_epoch_seconds(),
         done_count: roll.done,
         total_count: roll.done + roll.members.len() + roll.remaining(cx.state).len(),

@@ -118,10 +118,16 @@ impl TaskRoles<'_> {
         task: &Task,
         references: impl IntoIterator<Item = &'r String>,
     ) -> Result<(), Exception> {
-        let needs = references
-            .into_iter()
-            .map(|reference| task_secrets::need(self.state, self.arn_scope, reference));
-        let needs = Vec::from_iter(needs);
+        let mut needs = Vec::new();
+        let mut decryptions = Vec::new();
+        for reference in references {
+            needs.push(task_secrets::need(self.state, self.arn_scope, reference));
+            if let Some(protected) = task_secrets::protected(self.state, self.arn_scope, reference)
+            {
+                protected.check_enabled(self.state, self.arn_scope)?;
+                decryptions.extend(protected.need(self.state, self.arn_scope));
+            }
+        }
         let has_role = self.has_execution_role(task);
         for need in needs.iter().filter(|it| !it.is_absent) {
             // A parameter may have taken the name of the secret for which the launch was authorized.
@@ -132,7 +138,7 @@ impl TaskRoles<'_> {
                 self.check_created_later(task, need, at, has_role)?;
             }
         }
-        self.check_execution_role(task, needs.into_iter())
+        self.check_execution_role(task, needs.into_iter().chain(decryptions))
     }
 
     /// Whether a task's `executionRoleArn` names a role that exists.

@@ -1,4 +1,4 @@
-//! Grants on KMS keys. A grant only allows cryptographic operations, which do not exist here, so it is only stored.
+//! Grants on KMS keys. Of the operations that a grant can allow, only decryption exists here.
 
 use quorate_aws::exception::Exception;
 use quorate_resources::Empty;

@@ -2,12 +2,15 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
+use quorate_aws::policy::{Policy, PolicyKind};
+use quorate_core::table::RowKey;
 use quorate_resources::Empty;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{Given as _, check_json, derived_uuid, error, validation};
 use serde_json::json;
 
+use super::decryption::DELETED_KEY;
 use super::rows::{Key, arn_of, find, find_own};
 use super::types::*;
 
@@ -44,7 +47,7 @@ pub(super) fn create(
             .origin
             .is_some_and(|origin| origin != key.data.origin),
     )])?;
-    check_json(MALFORMED, "Policy", &key.data.policy)?;
+    check_policy(&key.data.policy)?;
     let primary = serde_json::json!({"MultiRegionKeyType": "PRIMARY", "PrimaryKey": {"Arn": key.data.arn, "Region": cx.arn_scope.region}, "ReplicaKeys": []});
     key.data.multi_region_configuration = key.data.multi_region.then_some(primary);
     key.tag(
@@ -133,6 +136,13 @@ pub(super) fn set_description(
     })
 }
 
+fn check_policy(text: &str) -> Result<(), Exception> {
+    check_json(MALFORMED, "Policy", text)?;
+    Policy::parse(text, PolicyKind::Resource)
+        .map(drop)
+        .map_err(|why| error(MALFORMED, why.to_string()))
+}
+
 fn check_policy_name(name: Option<&str>) -> Result<(), Exception> {
     name.filter(|name| *name != POLICY_NAME)
         .map_or(Ok(()), |name| {
@@ -161,7 +171,7 @@ pub(super) fn set_policy(
 ) -> Result<Empty, Exception> {
     let _no_policy_locks_anyone_out = request.bypass_policy_lockout_safety_check;
     check_policy_name(request.policy_name.given())?;
-    check_json(MALFORMED, "Policy", &request.policy)?;
+    check_policy(&request.policy)?;
     change(cx, &request.key_id, changes, |key| {
         key.policy = request.policy;
     })
@@ -204,6 +214,7 @@ pub(super) fn schedule_deletion(
     key.expires_at = Some(cx.now.plus_ms(days.unsigned_abs() * 86_400_000));
     key.data.deletion_date = key.expires_at.map(|at| at.as_epoch_seconds());
     set_state(&mut key.data, "PendingDeletion");
+    changes.touch(RowKey::new(DELETED_KEY, key.id()));
     changes.put(&key);
     Ok(ScheduleKeyDeletionResponse {
         deletion_date: key.data.deletion_date,
@@ -226,6 +237,7 @@ pub(super) fn cancel_deletion(
         ));
     }
     key.data.deletion_date = None;
+    changes.delete_key(RowKey::new(DELETED_KEY, key.id()));
     set_state(&mut key.data, "Disabled");
     changes.put(&key);
     Ok(CancelKeyDeletionResponse {

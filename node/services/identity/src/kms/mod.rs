@@ -1,7 +1,8 @@
-//! AWS KMS. Keys and aliases are only stored, so that other resources can refer to them. There is no key material, and no
-//! cryptographic operation.
+//! AWS KMS. A key decides who may read the secrets and parameters that name it. There is no key material, and no cryptographic
+//! operation.
 
 mod aliases;
+pub(crate) mod decryption;
 mod grants;
 mod keys;
 pub mod rows;
@@ -17,8 +18,6 @@ pub use self::aliases::put_defaults;
 
 const NAME: &str = "kms";
 const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
-const UNUSED: &str =
-    "Nothing is encrypted with the KMS key. Secrets are encrypted with the cluster's key file.";
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -28,14 +27,14 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: rows::needs,
     operations: &[
-        operation!(NAME, write, "CreateKey", "*", keys::create).stored_only(UNUSED).since(SINCE),
+        operation!(NAME, write, "CreateKey", "*", keys::create).since(SINCE),
         operation!(NAME, read, "DescribeKey", "key/{KeyId}", keys::describe),
         operation!(NAME, list, "ListKeys", "*", keys::list),
         operation!(NAME, write, "EnableKey", "key/{KeyId}", keys::switch).since(SINCE),
         operation!(NAME, write, "DisableKey", "key/{KeyId}", keys::switch).since(SINCE),
         operation!(NAME, write, "UpdateKeyDescription", "key/{KeyId}", keys::set_description).since(SINCE),
         operation!(NAME, read, "GetKeyPolicy", "key/{KeyId}", keys::policy),
-        operation!(NAME, write, "PutKeyPolicy", "key/{KeyId}", keys::set_policy).stored_only("The key policy is not enforced. Only IAM policies decide who may manage a key.").since(SINCE),
+        operation!(NAME, write, "PutKeyPolicy", "key/{KeyId}", keys::set_policy).since(SINCE),
         operation!(NAME, write, "EnableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
         operation!(NAME, write, "DisableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
         operation!(NAME, read, "GetKeyRotationStatus", "key/{KeyId}", keys::rotation),
@@ -44,11 +43,11 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, tag, "TagResource", "key/{KeyId}", rows::find_tagged).since(SINCE),
         operation!(NAME, untag, "UntagResource", "key/{KeyId}", rows::find_tagged).since(SINCE),
         operation!(NAME, list_tags, "ListResourceTags", "key/{KeyId}", rows::find_tagged),
-        operation!(NAME, write, "CreateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}"]).stored_only(UNUSED).since(SINCE),
+        operation!(NAME, write, "CreateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}"]).since(SINCE),
         operation!(NAME, write, "UpdateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}", "key/{AliasName}"]).since(SINCE),
         operation!(NAME, write, "DeleteAlias", "{AliasName}", aliases::delete).also(&["key/{AliasName}"]).since(SINCE),
         operation!(NAME, list, "ListAliases", "*", aliases::list),
-        operation!(NAME, write, "CreateGrant", "key/{KeyId}", grants::create).stored_only(UNUSED).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "CreateGrant", "key/{KeyId}", grants::create).since(StateVersion::CLIENTS),
         operation!(NAME, list, "ListGrants", "key/{KeyId}", grants::list),
         operation!(NAME, write, "RevokeGrant", "key/{KeyId}", grants::revoke).since(StateVersion::CLIENTS),
     ],

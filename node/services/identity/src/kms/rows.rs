@@ -3,7 +3,10 @@
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
+use quorate_core::{ArnScope, State};
+use quorate_services_base::access::Subject;
 use quorate_services_base::access::{Need, texts};
+use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::context::Context;
 use quorate_services_base::operation::Operation;
 use quorate_services_base::records::{Record, Resource};
@@ -60,17 +63,30 @@ pub(super) fn arn_of(cx: &Context<'_>, resource: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, resource)
 }
 
+impl Key {
+    pub(super) fn is_managed(&self) -> bool {
+        self.key_manager == "AWS"
+    }
+}
+
 /// Finds a key by id, ARN, alias name or alias ARN.
-pub(super) fn find(cx: &Context<'_>, given: &str) -> Result<Record<Key>, Exception> {
-    let name = given.strip_prefix(&arn_of(cx, "")).unwrap_or(given);
-    let alias = cx.state.table().read::<Alias>(name);
+pub(super) fn lookup(state: &State, arn_scope: &ArnScope, given: &str) -> Option<Record<Key>> {
+    let given = AccountAliases::of(state, arn_scope).resolve(given);
+    let name = given
+        .strip_prefix(&arn::regional(arn_scope, super::NAME, ""))
+        .unwrap_or(&given);
+    let alias = state.table().read::<Alias>(name);
     Record::get(
-        cx.state,
+        state,
         alias
             .as_ref()
             .map_or(name.trim_start_matches("key/"), |it| &it.target_key_id),
     )
-    .ok_or_else(|| error("NotFoundException", format!("Key '{given}' does not exist")))
+}
+
+pub(super) fn find(cx: &Context<'_>, given: &str) -> Result<Record<Key>, Exception> {
+    lookup(cx.state, cx.arn_scope, given)
+        .ok_or_else(|| error("NotFoundException", format!("Key '{given}' does not exist")))
 }
 
 /// Finds a key that can be changed: it is neither managed by AWS nor pending deletion.
@@ -78,7 +94,7 @@ pub(super) fn find_own(cx: &Context<'_>, given: &str) -> Result<Record<Key>, Exc
     let key = find(cx, given)?;
     let why = match key.data.deletion_date {
         Some(_) => "pending deletion",
-        None if key.data.key_manager == "AWS" => "managed by AWS",
+        None if key.data.is_managed() => "managed by AWS",
         None => return Ok(key),
     };
     Err(error(
@@ -99,6 +115,8 @@ pub(super) fn needs(
     operation: &Operation,
     input: &Map<String, Value>,
 ) -> Vec<Need> {
+    // There is no root user who could undo a policy that denies everyone.
+    let is_exempt = Subject::of(cx).is_unrestricted() || !cx.state.is_migrated();
     let need = |template: &str| {
         let Some((kind, member)) = template.split_once('{') else {
             return Need::new(operation.action(), "*");
@@ -107,6 +125,9 @@ pub(super) fn needs(
             .next()
             .unwrap_or_default();
         match find(cx, given) {
+            Ok(key) if !kind.is_empty() && !is_exempt && !key.data.is_managed() => {
+                super::decryption::need_on(cx.state, cx.arn_scope, &operation.action(), &key)
+            }
             Ok(key) if !kind.is_empty() => {
                 Need::new(operation.action(), key.data.arn).tagged(Some(&key.tags))
             }

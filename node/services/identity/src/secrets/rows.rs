@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::types::Tag;
+use crate::kms::decryption::{Protected, Store};
 
 pub(super) const CURRENT: &str = "AWSCURRENT";
 pub(super) const PREVIOUS: &str = "AWSPREVIOUS";
@@ -22,7 +23,11 @@ pub struct Secret {
     /// The six characters that follow the name in its ARN.
     pub(super) suffix: String,
     pub(super) description: Option<String>,
+    /// The KMS key as the caller named it.
     pub(super) kms_key_id: Option<String>,
+    /// See [`pinned_key`](crate::kms::decryption::pinned_key).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kms_key_arn: Option<String>,
     pub(super) created_at: Millis,
     pub(super) changed_at: Millis,
     /// When its deletion was requested.
@@ -196,4 +201,27 @@ pub(super) fn invalid_request(text: &'static str) -> Exception {
 
 pub(super) fn already_exists(text: String) -> Exception {
     Exception::new(Kind::Modeled("ResourceExistsException"), text)
+}
+
+/// The secret as a value under a KMS key, if it names a key.
+pub(super) fn protected(secret: &Record<Secret>, arn_scope: &ArnScope) -> Option<Protected> {
+    Some(Protected {
+        store: Store::SecretsManager,
+        key: secret
+            .data
+            .kms_key_arn
+            .clone()
+            .or_else(|| secret.data.kms_key_id.clone())?,
+        arn: secret.arn(arn_scope)?,
+    })
+}
+
+/// [`protected`] for the secret that a task's reference names.
+pub(crate) fn protected_by_reference(
+    state: &State,
+    arn_scope: &ArnScope,
+    reference: &str,
+) -> Option<Protected> {
+    let secret = Record::find_active(state, arn_scope, super::split_reference(reference).0).ok()?;
+    protected(&secret, arn_scope)
 }

@@ -12,6 +12,7 @@ use super::rows::SecretRecord as _;
 use super::rows::{CURRENT, Secret, already_exists, invalid_request};
 use super::types::*;
 use super::versions::{self, NewValue};
+use crate::kms::decryption::{Store, pinned_key};
 
 const DAY_MS: u64 = 86_400_000;
 /// Secrets Manager's range for the recovery window of a deleted secret.
@@ -52,10 +53,12 @@ pub(super) fn create(
             )));
         }
         None => {
+            let kms_key_id = request.kms_key_id.filter(|id| !id.is_empty());
             let data = Secret {
                 suffix: super::password::alphanumeric(6),
                 description: request.description,
-                kms_key_id: request.kms_key_id.filter(|id| !id.is_empty()),
+                kms_key_arn: pinned_key(cx, Store::SecretsManager, kms_key_id.as_deref())?,
+                kms_key_id,
                 created_at: cx.now,
                 changed_at: cx.now,
                 deleted_at: None,
@@ -127,12 +130,18 @@ pub(super) fn update(
 ) -> Result<UpdateSecretResponse, Exception> {
     refuse_members(&[("Type", request.r#type.is_some())])?;
     let mut secret = Record::find_active(cx.state, cx.arn_scope, &request.secret_id)?;
+    if let Some(key) = request
+        .kms_key_id
+        .filter(|key| Some(key) != secret.data.kms_key_id.as_ref())
+    {
+        // Otherwise a caller could read the value by moving it to another key.
+        super::rows::protected(&secret, cx.arn_scope).map_or(Ok(()), |it| it.check(cx))?;
+        secret.data.kms_key_id = Some(key).filter(|id| !id.is_empty());
+        secret.data.kms_key_arn =
+            pinned_key(cx, Store::SecretsManager, secret.data.kms_key_id.as_deref())?;
+    }
     let data = &mut secret.data;
     data.description = request.description.or(data.description.take());
-    data.kms_key_id = request
-        .kms_key_id
-        .or(data.kms_key_id.take())
-        .filter(|id| !id.is_empty());
     data.changed_at = cx.now;
     let value = NewValue::of(request.secret_string, request.secret_binary)?;
     let token = request.client_request_token;

@@ -164,6 +164,7 @@ pub(super) fn get(
         request.version_id.as_deref(),
         request.version_stage.as_deref(),
     )?;
+    super::rows::protected(&secret, cx.arn_scope).map_or(Ok(()), |it| it.check(cx))?;
     let NewValue { text, is_binary } = read_selected(cx.state, cx.keychain, &secret, version)?;
     let (secret_binary, secret_string) = if is_binary {
         (Some(text), None)

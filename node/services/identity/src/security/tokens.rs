@@ -211,10 +211,10 @@ pub fn revoke_if_kept(state: &State, id: &str, changes: &mut Changes) {
     }
 }
 
-/// Revokes the unused single-use tokens of a restored state, because a machine may have used them after the backup.
-pub fn revoke_single_use(state: &State, changes: &mut Changes) {
+/// Revokes the open tokens of a restored state, because they may have been used up or revoked after the backup.
+pub fn revoke_open(state: &State, changes: &mut Changes) {
     for mut token in Record::<Token>::list(state, "") {
-        if (token.data.uses, token.data.used) == (1, 0)
+        if token.data.used < token.data.uses
             && !token.data.is_revoked
             && token.data.expires_at > state.now()
         {

@@ -126,12 +126,7 @@ pub(super) fn history(
         |number| *number,
     )?;
     let shown = page.items.into_iter().map(|number| {
-        let (details, value) = parameter.value(
-            cx.state,
-            cx.keychain,
-            number,
-            request.with_decryption == Some(true),
-        )?;
+        let (details, value) = super::rows::read(cx, &parameter, number, request.with_decryption)?;
         Ok(ParameterHistory {
             allowed_pattern: details.allowed_pattern,
             data_type: Some(details.data_type),

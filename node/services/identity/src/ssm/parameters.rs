@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 use super::rows::ParameterRecord as _;
 use super::rows::{Details, SECURE, StoredParameter, StoredVersion, error, id_of, invalid};
 use super::types::*;
+use crate::kms::decryption::{Store, pinned_key};
 
 /// Parameter Store's limit on the versions of a parameter. Beyond it, the oldest version is deleted.
 pub(super) const VERSIONS_MAX: i64 = 100;
@@ -205,6 +206,11 @@ fn details(
             .description
             .clone()
             .or_else(|| before.description.clone()),
+        key_arn: pinned_key(
+            cx,
+            Store::Parameters,
+            key_id.as_deref().filter(|_| kind == SECURE),
+        )?,
         key_id: (kind == SECURE).then(|| key_id.unwrap_or_else(|| "alias/aws/ssm".to_owned())),
         kind,
         allowed_pattern,

@@ -47,6 +47,7 @@ pub(super) fn get(
         let need = task_secrets::need(cx.state, cx.arn_scope, name);
         let arn = need.resource.clone();
         access::check(cx, need)?;
+        task_secrets::protected(cx.state, cx.arn_scope, name).map_or(Ok(()), |it| it.check(cx))?;
         let (value, at) = task_secrets::resolve(cx.state, cx.arn_scope, cx.keychain, name)
             .map_err(|why| error("ParameterNotFound", why.message()))?;
         (SECURE, value, at.as_epoch_seconds(), arn)

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::types::Parameter;
+use crate::kms::decryption::{Protected, Store};
 
 pub(super) const SECURE: &str = "SecureString";
 
@@ -37,6 +38,9 @@ pub(super) struct Details {
     pub(super) data_type: String,
     pub(super) description: Option<String>,
     pub(super) key_id: Option<String>,
+    /// See [`pinned_key`](crate::kms::decryption::pinned_key).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) key_arn: Option<String>,
     pub(super) allowed_pattern: Option<String>,
     pub(super) modified_at: Millis,
     pub(super) modified_by: String,
@@ -143,7 +147,7 @@ impl ParameterRecord for Record<StoredParameter> {
         number: i64,
         decrypts: Option<bool>,
     ) -> Result<Parameter, Exception> {
-        let (details, value) = self.value(cx.state, cx.keychain, number, decrypts == Some(true))?;
+        let (details, value) = read(cx, self, number, decrypts)?;
         Ok(Parameter {
             arn: Some(self.arn(cx.arn_scope)),
             data_type: Some(details.data_type),
@@ -237,4 +241,46 @@ pub(super) fn error(code: &'static str, text: impl Into<String>) -> Exception {
 
 pub(super) fn invalid(text: impl Into<String>) -> Exception {
     Exception::new(Kind::VALIDATION, text.into())
+}
+
+fn protected(
+    parameter: &Record<StoredParameter>,
+    arn_scope: &ArnScope,
+    details: &Details,
+) -> Option<Protected> {
+    Some(Protected {
+        store: Store::Parameters,
+        key: details.key_arn.clone().or_else(|| details.key_id.clone())?,
+        arn: parameter.arn(arn_scope),
+    })
+}
+
+/// The version that a task's reference names, as a value under a KMS key.
+pub(crate) fn protected_by_reference(
+    state: &State,
+    arn_scope: &ArnScope,
+    reference: &str,
+) -> Option<Protected> {
+    let (parameter, number, _) =
+        Record::<StoredParameter>::select(state, arn_scope, reference).ok()?;
+    protected(
+        &parameter,
+        arn_scope,
+        &parameter.version(state, number).ok()?.details,
+    )
+}
+
+/// A version's details and value for the caller, who needs the version's KMS key to decrypt it.
+pub(super) fn read(
+    cx: &Context<'_>,
+    parameter: &Record<StoredParameter>,
+    number: i64,
+    decrypts: Option<bool>,
+) -> Result<(Details, String), Exception> {
+    let decrypts = decrypts == Some(true);
+    let (details, value) = parameter.value(cx.state, cx.keychain, number, decrypts)?;
+    if decrypts && let Some(protected) = protected(parameter, cx.arn_scope, &details) {
+        protected.check(cx)?;
+    }
+    Ok((details, value))
 }

@@ -228,6 +228,7 @@ pub(super) fn session_policies(
 ) -> Result<SessionScope, Exception> {
     let policy_arns = arns.iter().filter_map(|one| one.arn.clone()).collect();
     let scope = SessionScope {
+        sign_in: cx.caller.context.session.sign_in.clone(),
         role_id: None,
         policy,
         policy_arns,

@@ -256,6 +256,7 @@ fn session(
     Session {
         key: KeyStamp::of(cx.state, &begun_by),
         scope: SessionScope {
+            sign_in: Some(hex::encode(quorate_services_base::entropy::bytes::<12>())),
             provider_keys,
             role_id: Some(role.id.clone()),
             issued_at: Some(cx.now),

@@ -1,10 +1,10 @@
-//! Network ACLs. They are only stored, and filter no packets.
+//! Network ACLs. Instances enforce them for the tasks and load balancers of their subnets.
 
 use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_resources::Empty;
-use quorate_resources::ec2::{AclEntry, NetworkAcl, Subnet, Vpc};
+use quorate_resources::ec2::{AclEntry, IcmpTypeCode, NetworkAcl, PortRange, Subnet, Vpc};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{Given as _, derived_id, error};
@@ -245,6 +245,7 @@ fn put_entry(
         icmp_type_code,
         ..
     } = request;
+    check_traffic(&protocol, port_range.as_ref(), icmp_type_code.as_ref())?;
     entries.push(AclEntry {
         egress,
         rule_number,
@@ -258,6 +259,32 @@ fn put_entry(
     entries.sort_by_key(|one| (!one.egress, one.rule_number));
     changes.put(&acl);
     Ok(Empty {})
+}
+
+/// Rejects ports and ICMP types that no packet can have.
+fn check_traffic(
+    protocol: &str,
+    ports: Option<&PortRange>,
+    icmp: Option<&IcmpTypeCode>,
+) -> Result<(), Exception> {
+    let is_valid = match protocol {
+        "6" | "17" => ports
+            .and_then(|it| it.from.zip(it.to))
+            .is_some_and(|(from, to)| 0 <= from && from <= to && to <= 65_535),
+        "1" => icmp.is_none_or(|it| {
+            [it.r#type, it.code]
+                .iter()
+                .flatten()
+                .all(|number| (-1..=255).contains(number))
+        }),
+        _ => true,
+    };
+    if is_valid {
+        return Ok(());
+    }
+    Err(Exception::invalid_parameter(
+        "An entry for TCP or UDP needs a port range between 0 and 65535. An ICMP type or code must be between -1 and 255.",
+    ))
 }
 
 pub(super) fn create_entry(

@@ -43,7 +43,12 @@ pub(super) fn check_text(what: &str, text: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-fn new_group(group_id: String, vpc: &Vpc, name: &str, description: &str) -> SecurityGroup {
+pub(super) fn new_group(
+    group_id: String,
+    vpc: &Vpc,
+    name: &str,
+    description: &str,
+) -> SecurityGroup {
     SecurityGroup {
         group_id,
         group_name: name.to_owned(),
@@ -54,7 +59,7 @@ fn new_group(group_id: String, vpc: &Vpc, name: &str, description: &str) -> Secu
 }
 
 /// A new group allows all outgoing traffic.
-fn put_new(cx: &Context<'_>, group: &Group, changes: &mut Changes) {
+pub(super) fn put_new(cx: &Context<'_>, group: &Group, changes: &mut Changes) {
     changes.put(group);
     changes.put(&rules::record(
         cx,

@@ -6,6 +6,7 @@ mod endpoints;
 mod filter;
 mod flow_logs;
 mod gateways;
+pub mod given_ids;
 mod groups;
 mod images;
 mod instances;
@@ -13,8 +14,9 @@ mod interfaces;
 mod ipv6;
 pub mod key_pairs;
 pub mod launch_templates;
+pub mod migration;
 mod needs;
-pub mod peering;
+mod peering;
 pub mod prefix_lists;
 mod resource;
 mod routes;
@@ -35,8 +37,7 @@ const SINCE: StateVersion = StateVersion::NETWORK;
 
 const NOT_ROUTED: &str =
     "Routing is not affected. Tasks reach other networks through their machine.";
-const NOT_FILTERED: &str = "Network ACLs do not filter traffic. Use security groups instead.";
-const NOMINAL: &str = "Tasks get their addresses from their instance, not from this range. The range is used only to match tasks in security group rules.";
+const NOMINAL: &str = "Tasks get their addresses from their instance, not from this range. The range is used only to match tasks in security group rules and network ACLs.";
 /// What happens to a launch template or a launch configuration.
 pub const NOT_LAUNCHED: &str = "No machine is started from it, and its user data is never run. Only ECS_CLUSTER is read from the user data.";
 const NO_DHCP: &str = "Tasks keep the DNS of the cluster and of their machine.";
@@ -84,7 +85,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "DisassociateRouteTable", "route-table/{AssociationId}", routes::disassociate).since(SINCE),
         operation!(NAME, write, "ReplaceRouteTableAssociation", "route-table/{RouteTableId}", routes::replace_association).also(&["route-table/{AssociationId}"]).since(SINCE).stored_only(NOT_ROUTED),
         operation!(NAME, list, "DescribeNetworkAcls", "*", acls::describe),
-        operation!(NAME, write, "CreateNetworkAclEntry", "network-acl/{NetworkAclId}", acls::create_entry).since(SINCE).stored_only(NOT_FILTERED),
+        operation!(NAME, write, "CreateNetworkAclEntry", "network-acl/{NetworkAclId}", acls::create_entry).since(SINCE),
         operation!(NAME, write, "ReplaceNetworkAclEntry", "network-acl/{NetworkAclId}", acls::replace_entry).since(SINCE),
         operation!(NAME, write, "DeleteNetworkAclEntry", "network-acl/{NetworkAclId}", acls::delete_entry).since(SINCE),
         operation!(NAME, write, "CreateInternetGateway", "internet-gateway/*", gateways::create).since(SINCE).stored_only(NOT_ROUTED),
@@ -112,9 +113,9 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "CreateEgressOnlyInternetGateway", "vpc/{VpcId}", ipv6::create_gateway).also(&["egress-only-internet-gateway/*"]).stored_only(NO_IPV6).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, list, "DescribeEgressOnlyInternetGateways", "*", ipv6::describe_gateways),
         operation!(NAME, write, "DeleteEgressOnlyInternetGateway", "egress-only-internet-gateway/{EgressOnlyInternetGatewayId}", ipv6::delete_gateway).since(StateVersion::NOTIFICATIONS),
-        operation!(NAME, write, "CreateNetworkAcl", "vpc/{VpcId}", acls::create).also(&["network-acl/*"]).stored_only(NOT_FILTERED).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "CreateNetworkAcl", "vpc/{VpcId}", acls::create).also(&["network-acl/*"]).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, write, "DeleteNetworkAcl", "network-acl/{NetworkAclId}", acls::delete).since(StateVersion::NOTIFICATIONS),
-        operation!(NAME, write, "ReplaceNetworkAclAssociation", "network-acl/{NetworkAclId}", acls::replace_association).also(&["subnet/{AssociationId}"]).stored_only(NOT_FILTERED).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "ReplaceNetworkAclAssociation", "network-acl/{NetworkAclId}", acls::replace_association).also(&["subnet/{AssociationId}"]).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, write, "CreateVpcEndpoint", "vpc/{VpcId}", endpoints::create).also(&["vpc-endpoint/*"]).stored_only(NOT_ROUTED).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, write, "ModifyVpcEndpoint", "vpc-endpoint/{VpcEndpointId}", endpoints::modify).stored_only(NOT_ROUTED).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, list, "DescribeVpcEndpoints", "*", endpoints::describe),
@@ -143,8 +144,8 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "AssociateDhcpOptions", "vpc/{VpcId}", dhcp::associate).also(&["dhcp-options/{DhcpOptionsId}"]).stored_only(NO_DHCP).since(StateVersion::CLIENTS),
         operation!(NAME, list, "DescribeDhcpOptions", "*", dhcp::describe),
         operation!(NAME, write, "DeleteDhcpOptions", "dhcp-options/{DhcpOptionsId}", dhcp::delete).since(StateVersion::CLIENTS),
-        operation!(NAME, write, "CreateVpcPeeringConnection", "vpc/{VpcId}", peering::create).also(&["vpc-peering-connection/*"]).stored_only(NOT_ROUTED).since(StateVersion::CLIENTS),
-        operation!(NAME, write, "AcceptVpcPeeringConnection", "vpc-peering-connection/{VpcPeeringConnectionId}", peering::accept).also(&["vpc/*"]).stored_only(NOT_ROUTED).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "CreateVpcPeeringConnection", "vpc/{VpcId}", peering::create).also(&["vpc/{PeerVpcId}", "vpc-peering-connection/*"]).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "AcceptVpcPeeringConnection", "vpc-peering-connection/{VpcPeeringConnectionId}", peering::accept).also(&["vpc/*"]).since(StateVersion::CLIENTS),
         operation!(NAME, list, "DescribeVpcPeeringConnections", "*", peering::describe),
         operation!(NAME, write, "DeleteVpcPeeringConnection", "vpc-peering-connection/{VpcPeeringConnectionId}", peering::delete).since(StateVersion::CLIENTS),
     ],

@@ -1,27 +1,32 @@
-//! VPC peering connections. They are only stored, and are active from their creation.
+//! VPC peering connections, which let the tasks of two VPCs reach each other. They are active from their creation, so creating one
+//! needs the permission on both VPCs.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_resources::Empty;
+use quorate_resources::ec2::{PeeredVpc, Peering, PeeringStatus, Vpc};
 use quorate_services_base::context::Context;
-use quorate_services_base::records::{Changes, Resource};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use quorate_services_base::records::Changes;
 
 use super::resource::{Described, PEERING, VPC};
 use super::types::*;
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Peering {
-    vpc_peering_connection_id: String,
-    status: Value,
-    requester_vpc_info: Value,
-    accepter_vpc_info: Value,
-}
-
-impl Resource for Peering {
-    const KIND: &'static str = "ec2:vpc-peering-connection";
+pub(super) fn new(cx: &Context<'_>, id: String, requester: &Vpc, accepter: &Vpc) -> Peering {
+    let end = |vpc: &Vpc| PeeredVpc {
+        vpc_id: vpc.vpc_id.clone(),
+        cidr_block: vpc.cidr_block,
+        owner_id: vpc.owner_id.clone(),
+        region: cx.arn_scope.region.clone(),
+    };
+    Peering {
+        vpc_peering_connection_id: id,
+        status: PeeringStatus {
+            code: "active".to_owned(),
+            message: "Active".to_owned(),
+        },
+        requester_vpc_info: end(requester),
+        accepter_vpc_info: end(accepter),
+    }
 }
 
 pub(super) fn create(
@@ -29,25 +34,11 @@ pub(super) fn create(
     request: CreateVpcPeeringConnectionRequest,
     changes: &mut Changes,
 ) -> Result<CreateVpcPeeringConnectionResult, Exception> {
-    let side = |id: Option<String>| {
-        let vpc = VPC.named(cx, &id)?.data;
-        Ok::<_, Exception>(
-            json!({"VpcId": vpc.vpc_id, "CidrBlock": vpc.cidr_block, "OwnerId": vpc.owner_id, "Region": cx.arn_scope.region}),
-        )
-    };
-    let requester_vpc_info = side(Some(request.vpc_id))?;
-    let accepter_vpc_info = side(request.peer_vpc_id)?;
-    let peering = PEERING.create(
-        cx,
-        &request.tag_specifications,
-        &[],
-        |vpc_peering_connection_id| Peering {
-            vpc_peering_connection_id,
-            status: json!({"Code": "active", "Message": "Active"}),
-            requester_vpc_info,
-            accepter_vpc_info,
-        },
-    )?;
+    let requester = VPC.named(cx, &request.vpc_id)?.data;
+    let accepter = VPC.named(cx, &request.peer_vpc_id)?.data;
+    let peering = PEERING.create(cx, &request.tag_specifications, &[], |id| {
+        new(cx, id, &requester, &accepter)
+    })?;
     changes.put(&peering);
     Ok(CreateVpcPeeringConnectionResult {
         vpc_peering_connection: Some(peering.into()),

@@ -10,8 +10,8 @@ use quorate_aws::paging::{Order, Page, Paging};
 use quorate_core::table::RowKey;
 use quorate_resources::Empty;
 use quorate_resources::ec2::{
-    Address, EgressOnlyGateway, FlowLog, InternetGateway, NatGateway, NetworkAcl, PrefixList,
-    RouteTable, SecurityGroup, SecurityGroupRule, Subnet, Vpc, VpcEndpoint,
+    Address, EgressOnlyGateway, FlowLog, InternetGateway, NatGateway, NetworkAcl, Peering,
+    PrefixList, RouteTable, SecurityGroup, SecurityGroupRule, Subnet, Vpc, VpcEndpoint,
 };
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Resource, Unparsed};
@@ -112,7 +112,7 @@ pub(super) const DHCP_OPTIONS: Ec2Type<super::dhcp::DhcpOptions> = Ec2Type::new(
     &[("dhcp-options-id", "DhcpOptionsId"), ("key", "DhcpConfigurations.Key"), ("value", "DhcpConfigurations.Values.Value"), ("owner-id", "OwnerId")]);
 
 #[rustfmt::skip]
-pub(super) const PEERING: Ec2Type<super::peering::Peering> = Ec2Type::new(("pcx", "VpcPeeringConnectionId"), "InvalidVpcPeeringConnectionID.NotFound", &[
+pub(super) const PEERING: Ec2Type<Peering> = Ec2Type::new(("pcx", "VpcPeeringConnectionId"), "InvalidVpcPeeringConnectionID.NotFound", &[
     ("vpc-peering-connection-id", "VpcPeeringConnectionId"), ("status-code", "Status.Code"),
     ("requester-vpc-info.vpc-id", "RequesterVpcInfo.VpcId"), ("accepter-vpc-info.vpc-id", "AccepterVpcInfo.VpcId"),
 ]);
@@ -231,8 +231,16 @@ impl<T: Resource> Ec2Type<T> {
         owners: &[&RowKey],
         data: impl FnOnce(String) -> T,
     ) -> Record<T> {
-        let id = derived_id(self.of.prefix, seed);
-        let mut record = Record::new(&id, data(id.clone()));
+        Self::record_with_id(derived_id(self.of.prefix, seed), owners, data)
+    }
+
+    /// A new record without tags.
+    pub(super) fn record_with_id(
+        id: String,
+        owners: &[&RowKey],
+        data: impl FnOnce(String) -> T,
+    ) -> Record<T> {
+        let mut record = Record::new(&id.clone(), data(id));
         record.references.extend(owners.iter().copied().cloned());
         record
     }

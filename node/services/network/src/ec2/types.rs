@@ -449,7 +449,8 @@ pub(super) struct CreateVpcPeeringConnectionRequest {
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct CreateVpcPeeringConnectionResult {
-    pub(super) vpc_peering_connection: Option<super::resource::Described<super::peering::Peering>>,
+    pub(super) vpc_peering_connection:
+        Option<super::resource::Described<quorate_resources::ec2::Peering>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -1069,7 +1070,8 @@ pub(super) struct DescribeVpcPeeringConnectionsRequest {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct DescribeVpcPeeringConnectionsResult {
     pub(super) next_token: Option<String>,
-    pub(super) vpc_peering_connections: Vec<super::resource::Described<super::peering::Peering>>,
+    pub(super) vpc_peering_connections:
+        Vec<super::resource::Described<quorate_resources::ec2::Peering>>,
 }
 
 #[derive(Default, Deserialize)]

@@ -20,7 +20,7 @@ use super::types::*;
 use super::{acls, groups, interfaces, ipv6, routes, zones};
 
 /// EC2's limits for the prefix length of a VPC or subnet.
-const PREFIXES: std::ops::RangeInclusive<u8> = 16..=28;
+pub(super) const PREFIXES: std::ops::RangeInclusive<u8> = 16..=28;
 /// Addresses that EC2 reserves in each subnet.
 const RESERVED_ADDRESSES: u32 = 5;
 
@@ -106,7 +106,7 @@ pub fn put_default(
     Ok(vpc)
 }
 
-fn new_vpc(cx: &Context<'_>, vpc_id: String, cidr_block: Ipv4Net, tenancy: &str) -> Vpc {
+pub(super) fn new_vpc(cx: &Context<'_>, vpc_id: String, cidr_block: Ipv4Net, tenancy: &str) -> Vpc {
     let association = CidrAssociation {
         association_id: derived_id("vpc-cidr-assoc", cx.request),
         cidr_block,
@@ -129,7 +129,7 @@ fn new_vpc(cx: &Context<'_>, vpc_id: String, cidr_block: Ipv4Net, tenancy: &str)
     }
 }
 
-fn put_with_defaults(cx: &Context<'_>, vpc: &Record<Vpc>, changes: &mut Changes) {
+pub(super) fn put_with_defaults(cx: &Context<'_>, vpc: &Record<Vpc>, changes: &mut Changes) {
     changes.put(vpc);
     changes.put(&routes::main_table(cx, vpc));
     changes.put(&acls::default_acl(cx, vpc));
@@ -291,7 +291,7 @@ pub(super) fn create_subnet(
     })
 }
 
-fn new_subnet(subnet_id: String, vpc: &Vpc, cidr_block: Ipv4Net, zone: &str) -> Subnet {
+pub(super) fn new_subnet(subnet_id: String, vpc: &Vpc, cidr_block: Ipv4Net, zone: &str) -> Subnet {
     Subnet {
         subnet_id,
         vpc_id: vpc.vpc_id.clone(),

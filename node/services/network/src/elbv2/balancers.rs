@@ -180,6 +180,17 @@ fn place(
     if vpcs.any(|other| Some(&other) != vpc.as_ref()) {
         return Err(misconfigured("The subnets must belong to the same VPC."));
     }
+    let unknown = Vec::from_iter(
+        ids.iter()
+            .filter(|id| !network::exists(cx.state, network::SUBNET, id)),
+    );
+    if let Some(id) = unknown.first().filter(|_| cx.state.is_migrated()) {
+        let advice = network::creation_advice(unknown.iter().copied(), vpc.as_deref());
+        return Err(error(
+            "SubnetNotFoundException",
+            format!("The subnet ID '{id}' is not valid. {advice}"),
+        ));
+    }
     refer(cx, balancer, network::SUBNET, &ids);
     let zone = |subnet_id: String| Zone {
         zone_name: network::subnet(cx.state, &subnet_id).map(|subnet| subnet.availability_zone),

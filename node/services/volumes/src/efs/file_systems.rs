@@ -8,6 +8,8 @@ use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{Given as _, check_json, derived_id, error};
 use quorate_services_base::tags::pairs;
 
+use serde_json::Value;
+
 use super::rows::*;
 use super::types::*;
 
@@ -193,6 +195,14 @@ pub(super) fn set_policy(
 ) -> Result<Described<FileSystem>, Exception> {
     let _no_policy_locks_anyone_out = request.bypass_policy_lockout_safety_check;
     check_json("InvalidPolicyException", "Policy", &request.policy)?;
+    if restricts(&request.policy) {
+        return Err(error(
+            "InvalidPolicyException",
+            "Quorate cannot enforce a file system policy, because the machines mount the share, and its server sees no IAM identity. \
+             Restrict the share on its server, and map it only on the machines that may use it. \
+             Only a policy that allows ClientMount, ClientWrite and ClientRootAccess to \"*\", with no Deny and no condition, is accepted.",
+        ));
+    }
     change(cx, &request.file_system_id, changes, |it| {
         it.policy = Some(request.policy);
     })
@@ -213,4 +223,46 @@ pub(super) fn delete_policy(
     changes: &mut Changes,
 ) -> Result<Described<FileSystem>, Exception> {
     change(cx, &request.file_system_id, changes, |it| it.policy = None)
+}
+
+/// Whether a policy withholds any access from any client.
+fn restricts(text: &str) -> bool {
+    let policy: Value = serde_json::from_str(text).unwrap_or_default();
+    let listed = |value: &Value| {
+        value
+            .as_array()
+            .cloned()
+            .unwrap_or_else(|| vec![value.clone()])
+    };
+    let statements = listed(&policy["Statement"]);
+    let allows = |action: &str| {
+        let names = [
+            "*".to_owned(),
+            "elasticfilesystem:*".to_owned(),
+            "elasticfilesystem:Client*".to_owned(),
+            format!("elasticfilesystem:{action}"),
+        ];
+        statements.iter().any(|statement| {
+            let principal = statement["Principal"]
+                .get("AWS")
+                .unwrap_or(&statement["Principal"]);
+            statement["Condition"].is_null()
+                && listed(principal).iter().any(|it| it == "*")
+                && listed(&statement["Action"])
+                    .iter()
+                    .any(|it| names.iter().any(|name| it == name))
+        })
+    };
+    statements.iter().any(|it| it["Effect"] != "Allow")
+        || !["ClientMount", "ClientWrite", "ClientRootAccess"]
+            .into_iter()
+            .all(allows)
+}
+
+/// The ids of the file systems with a restricting policy, which release 0.3 stored.
+pub fn with_unenforced_policy(state: &quorate_core::State) -> Vec<String> {
+    let all = Record::<FileSystem>::list(state, "");
+    all.filter(|it| it.data.policy.as_deref().is_some_and(restricts))
+        .map(|it| it.key.id)
+        .collect()
 }

@@ -12,6 +12,8 @@ use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
+pub use self::file_systems::with_unenforced_policy;
+
 const NAME: &str = "elasticfilesystem";
 const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
 const MAPPED: &str = "No storage is created. Mount a network share on the machines. Then use the agents' setting `efs` to map the file system's id to the mount point.";
@@ -33,7 +35,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, read, "DescribeLifecycleConfiguration", "file-system/{FileSystemId}", file_systems::lifecycle),
         operation!(NAME, write, "PutBackupPolicy", "file-system/{FileSystemId}", file_systems::set_backup).stored_only("No backup is made. Back the share up on its server.").since(SINCE),
         operation!(NAME, read, "DescribeBackupPolicy", "file-system/{FileSystemId}", file_systems::backup),
-        operation!(NAME, write, "PutFileSystemPolicy", "file-system/{FileSystemId}", file_systems::set_policy).stored_only("The policy is not enforced. Any task on a machine that maps the file system can mount it.").since(SINCE),
+        operation!(NAME, write, "PutFileSystemPolicy", "file-system/{FileSystemId}", file_systems::set_policy).stored_only("Only a policy that lets everyone mount, write and act as root is accepted.").since(SINCE),
         operation!(NAME, read, "DescribeFileSystemPolicy", "file-system/{FileSystemId}", file_systems::policy),
         operation!(NAME, write, "DeleteFileSystemPolicy", "file-system/{FileSystemId}", file_systems::delete_policy).since(SINCE),
         operation!(NAME, write, "CreateAccessPoint", "file-system/{FileSystemId}", access_points::create).stored_only("The access point's directory and user are not applied. Map the access point's id to a directory in the agents' setting `efs`.").since(SINCE),

@@ -54,6 +54,9 @@ pub struct Policy {
     pub(super) container: Option<String>,
     /// How often the backups are read back.
     verify: String,
+    /// Whether nobody has chosen the schedule.
+    #[serde(skip)]
+    pub has_default_schedule: bool,
 }
 
 impl Default for Policy {
@@ -69,6 +72,7 @@ impl Default for Policy {
             after: None,
             container: None,
             verify: "weekly".to_owned(),
+            has_default_schedule: false,
         }
     }
 }
@@ -150,6 +154,12 @@ impl Policy {
         if (self.keep, self.keep_daily) == (Self::default().keep, 0) {
             self.keep_daily = keep_daily;
         }
+    }
+
+    /// Hourly backups, and one for each of the last seven days, so that a mistake can still be undone the next morning.
+    pub(super) fn use_default_schedule(&mut self) {
+        self.inherit("hourly".to_owned(), 7);
+        self.has_default_schedule = true;
     }
 
     /// All settings for display, including the defaults.

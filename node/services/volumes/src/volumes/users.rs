@@ -2,19 +2,18 @@
 //! volume's backup policy, and where a volume can move.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::documents::Overrides;
+use quorate_core::documents::definition::features::local_data;
 use quorate_core::ids::ClusterName;
 use quorate_core::network::NetworkRequest;
 use quorate_core::placement::{Need, Pool, Problem, Rules, place_on};
 use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, TaskDefinition};
 use quorate_resources::extensions::COLOCATION_SUFFIX;
-use quorate_resources::host_paths::is_system_path;
 use quorate_resources::stateful::{REPLICAS_MAX, split_volume_name, volume_name};
-use quorate_services_base::json::{items, text};
+use quorate_services_base::json::items;
 
 use super::off_site::OffSite;
 use super::policy::{BLOB_STORE, COMMAND_SETTINGS, Policy, SHARED_SETTINGS, Settings, of_labels};
@@ -231,7 +230,7 @@ impl<'a> Users<'a> {
             .find(|it| self.holder(it).is_some_and(Instance::is_reporting))
     }
 
-    /// The policy in force. The off-site backup gives its schedule to each volume that has none.
+    /// The policy in force. A volume without a schedule gets the off-site backup's schedule, or else the default.
     pub fn policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
         let mut policy = self.declared_policy(name, volume)?;
         if name.ends_with(COLOCATION_SUFFIX) || self.stand_in(name).is_some() {
@@ -240,6 +239,8 @@ impl<'a> Users<'a> {
         } else if let Some(off_site) = OffSite::of(self.state).filter(|_| policy.schedule.is_none())
         {
             policy.inherit(off_site.data.schedule, off_site.data.keep_daily);
+        } else if policy.schedule.is_none() && self.state.is_migrated() {
+            policy.use_default_schedule();
         }
         Ok(policy)
     }
@@ -247,7 +248,12 @@ impl<'a> Users<'a> {
     /// Refuses if a service of the volume also writes to a place that would stay behind on its machine.
     pub(super) fn check_no_host_data(&self, name: &str) -> Result<(), String> {
         let found = self.mounting(name).find_map(|(definition, service)| {
-            Some((&(*service)?.key.name, host_data(definition)?))
+            Some((
+                &(*service)?.key.name,
+                local_data(&definition.document.object())
+                    .into_iter()
+                    .next()?,
+            ))
         });
         found.map_or(Ok(()), |(service, place)| Err(format!(
         "the service {service} also writes to {place} on its machine, and would not find those files on another machine. \
@@ -377,32 +383,6 @@ fn labels_in(definition: &TaskDefinition, name: &str) -> Settings {
         .find(|it| it["name"] == name)
         .map(of_labels)
         .unwrap_or_default()
-}
-
-/// A host path, or a local Docker volume that outlasts the task and is not sticky, to which a container of the definition can write.
-fn host_data(definition: &TaskDefinition) -> Option<String> {
-    let document = serde_json::Value::Object(definition.document.object());
-    let points = || {
-        items(&document["containerDefinitions"])
-            .iter()
-            .flat_map(|it| items(&it["mountPoints"]))
-    };
-    let mut written = items(&document["volumes"]).iter().filter(|volume| {
-        points().any(|it| it["sourceVolume"] == volume["name"] && it["readOnly"] != true)
-    });
-    written.find_map(|volume| {
-        let name = text(&volume["name"]);
-        let path = text(&volume["host"]["sourcePath"]);
-        if !path.is_empty() && !is_system_path(Path::new(path)) {
-            return Some(path.to_owned());
-        }
-        let docker = &volume["dockerVolumeConfiguration"];
-        let is_local = matches!(text(&docker["driver"]), "" | "local")
-            && matches!(text(&docker["driverOpts"]["type"]), "" | "none");
-        let is_sticky = definition.spec.sticky_volumes.iter().any(|it| it == name);
-        (docker["scope"] == "shared" && is_local && !is_sticky)
-            .then(|| format!("the Docker volume {name}"))
-    })
 }
 
 /// Checks that the instance's agent can run a job's step.

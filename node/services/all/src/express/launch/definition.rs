@@ -47,7 +47,7 @@ pub(super) fn document(definition: Option<&TaskDefinition>) -> Value {
     definition.map(|it| it.document.object()).into()
 }
 
-fn main_container(definition: &Value) -> &Value {
+pub(super) fn main_container(definition: &Value) -> &Value {
     items(&definition["containerDefinitions"])
         .iter()
         .find(|it| it["name"] == CONTAINER)

@@ -2,6 +2,7 @@
 //! Express service in one write, and each step is authorized as the ECS call that it stands for.
 
 pub(super) mod definition;
+mod kept;
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
@@ -94,7 +95,8 @@ struct Wanted<'a> {
     address: Address,
     definition: Value,
     health_path: &'a str,
-    count: u64,
+    /// `None` keeps the number of tasks, and any autoscaling.
+    count: Option<u64>,
 }
 
 fn parse(input: Input) -> Result<LaunchRequest, Exception> {
@@ -112,32 +114,32 @@ fn parse(input: Input) -> Result<LaunchRequest, Exception> {
 
 /// Handles LaunchService.
 pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let request = parse(input)?;
+    let mut request = parse(input)?;
     let key = super::key(cx, request.cluster.as_deref(), &request.service)?;
     let service_arn = cx.arn_scope.service(&key);
     let service = service_of(cx, &service_arn);
     let record = service.and_then(|it| Express::of(cx.state, it));
     let is_retry = super::earlier(cx).is_some();
     if service.is_some() && (record.is_none() || request.must_be_new && !is_retry) {
-        let why = if record.is_none() {
-            ", and `quorate launch` did not create it"
-        } else {
-            ""
-        };
-        return Err(usage(format!(
-            "The service {} already exists{why}. Choose another name, or use `quorate deploy`.",
-            key.name
-        )));
+        return Err(name_taken(&key, record.is_some()));
     }
     let before =
         definition::document(service.and_then(|it| cx.state.definition(&it.primary()?.definition)));
+    kept::complete_request(&mut request, &before)?;
     let volumes = definition::mounts(cx.state, &key, &request, &before)?;
+    let mut definition = definition::build(cx.state, &key, &request, &volumes, &before);
+    let running = service.zip(record.as_ref()).filter(|_| !request.reset);
+    if running.is_some() {
+        kept::complete_definition(&mut definition, &before);
+    }
+    let kept_path = running.map(|(service, record)| health_path(service, &record.data).to_owned());
+    let path = request.health_path.as_deref().or(kept_path.as_deref());
     let wanted = Wanted {
         key: &key,
         address: address(&request, service.and_then(address_of).as_ref())?,
-        definition: definition::build(cx.state, &key, &request, &volumes, &before),
-        health_path: request.health_path.as_deref().unwrap_or("/"),
-        count: request.count.unwrap_or(1).into(),
+        definition,
+        health_path: path.unwrap_or("/"),
+        count: wanted_count(&request, running.map(|(service, _)| service)),
     };
     // A trial registration gives the definition in the form in which it is stored.
     let after = definition::document(Some(&register(
@@ -155,7 +157,9 @@ pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let mut deploys = is_retry || request.force || before != after;
     if let Some((service, record)) = service.zip(record.as_ref()) {
         deploys |= !wanted.is_running(&steps, service, &record.data);
-        removed.extend(reset_settings(&request, service, &record.data));
+        if request.reset {
+            removed.extend(reset_settings(&request, service, &record.data));
+        }
     }
     if deploys && !is_retry {
         wanted.check_image(&cx, &before)?;
@@ -175,10 +179,32 @@ pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
             .map(|it| it.definition.to_string())
             .unwrap_or_default(),
         deploys,
+        container_port: request.container_port,
         volumes,
         removed,
     };
     Ok(finish(steps, &response))
+}
+
+fn name_taken(key: &ServiceKey, is_launched: bool) -> Exception {
+    let why = if is_launched {
+        ""
+    } else {
+        ", and `quorate launch` did not create it"
+    };
+    usage(format!(
+        "The service {} already exists{why}. Choose another name, or use `quorate deploy`.",
+        key.name
+    ))
+}
+
+/// `None` keeps the count of the running service.
+fn wanted_count(request: &LaunchRequest, running: Option<&Service>) -> Option<u64> {
+    match (request.count, running) {
+        (Some(count), _) => Some(count.into()),
+        (None, Some(service)) if service.spec.desired_count > 0 => None,
+        (None, _) => Some(1),
+    }
 }
 
 fn health_path<'a>(service: &Service, row: &'a Express) -> &'a str {
@@ -225,7 +251,9 @@ impl Wanted<'_> {
             .primary()
             .is_some_and(|it| it.rollout != Rollout::Failed)
             && service.spec.desired_count > 0
-            && [row.scaling.min_task_count, row.scaling.max_task_count] == [self.count; 2]
+            && self.count.is_none_or(|count| {
+                [row.scaling.min_task_count, row.scaling.max_task_count] == [count; 2]
+            })
             && health_path(service, row) == self.health_path
             && address_of(service).as_ref() == Some(&self.address)
             && self.address.or_host(&row.ingress.host).url() == row.ingress.url
@@ -271,7 +299,9 @@ impl Wanted<'_> {
             .definition(&register(&mut steps, &self.definition)?.id)
             .into();
         body["healthCheckPath"] = self.health_path.into();
-        body["scalingTarget"] = json!({"minTaskCount": self.count, "maxTaskCount": self.count});
+        if let Some(count) = self.count {
+            body["scalingTarget"] = json!({"minTaskCount": count, "maxTaskCount": count});
+        }
         let operation = crate::find("ecs", cx.operation)?;
         let input = operation.input(&json_body(&body))?;
         if let Some(denial) = access::authorize(&steps.current(), operation, &input).denial {

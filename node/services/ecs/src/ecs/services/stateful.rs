@@ -38,12 +38,30 @@ pub(super) fn check(
         format!(
             "must first run with one replica, because only replica 0 has the data of the volume {name}. Scale out once that replica runs"
         )
+    } else if let Some(index) = dropped_primary(state, key, spec.desired_count) {
+        format!(
+            "cannot scale to {count} now, because that would stop replica {index}, which gets the traffic and may have the newest data. \
+             First make a replica with an index below {count} the primary",
+            count = spec.desired_count
+        )
     } else {
         return Ok(());
     };
     Err(Exception::invalid_parameter(format!(
         "A service with the label {LABEL} {why}."
     )))
+}
+
+/// The first replica that gets traffic, if a service with `count` replicas would keep none that does. A count of 0 stops them all alike.
+fn dropped_primary(state: &State, key: &ServiceKey, count: u64) -> Option<u32> {
+    let service = state
+        .service(key)
+        .filter(|it| it.status == ServiceStatus::Active)?;
+    let first_routed =
+        (0..service.replica_count()).find(|index| state.is_routed(service, *index))?;
+    (1..=u64::from(first_routed))
+        .contains(&count)
+        .then_some(first_routed)
 }
 
 /// A volume whose only data belongs to a replica 0 that does not run yet. Empty replicas could start a cluster without that data.

@@ -1,0 +1,99 @@
+//! A value under a customer's KMS key needs `kms:Decrypt`, and an enabled key.
+
+use quorate_aws::sigv4::CallContext;
+
+use super::*;
+
+/// Stores the secret `db` and the parameter `db` under a new key, and returns the key's ARN.
+fn store(api: &mut TestApi) -> Value {
+    let key = api.call_service("kms", "CreateKey", json!({})).unwrap()["KeyMetadata"]["Arn"].take();
+    api.call_service(
+        "secretsmanager",
+        "CreateSecret",
+        json!({"Name": "db", "SecretString": "value", "KmsKeyId": key}),
+    )
+    .unwrap();
+    api.call_service(
+        "ssm",
+        "PutParameter",
+        json!({"Name": "db", "Value": "value", "Type": "SecureString", "KeyId": key}),
+    )
+    .unwrap();
+    key
+}
+
+/// For the secret and the parameter, the value or the error's name.
+fn read(api: &mut TestApi) -> [String; 2] {
+    let secret = api.call_service(
+        "secretsmanager",
+        "GetSecretValue",
+        json!({"SecretId": "db"}),
+    );
+    let parameter = api.call_service(
+        "ssm",
+        "GetParameter",
+        json!({"Name": "db", "WithDecryption": true}),
+    );
+    [(secret, "/SecretString"), (parameter, "/Parameter/Value")].map(|(answer, pointer)| {
+        match answer {
+            Ok(answer) => text(answer.pointer(pointer).unwrap()).to_owned(),
+            Err(error) => error.kind().name().to_owned(),
+        }
+    })
+}
+
+#[test]
+fn reading_needs_the_permission_to_decrypt() {
+    let mut api = TestApi::new();
+    let key = store(&mut api);
+    let reads = json!({"Effect": "Allow", "Action": ["secretsmanager:GetSecretValue", "ssm:GetParameter"], "Resource": "*"});
+    api.sign_in_with("reader", json!([reads]));
+    assert_eq!(read(&mut api), ["AccessDeniedException"; 2]);
+    api.sign_in_with(
+        "decrypter",
+        json!([reads, {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": key}]),
+    );
+    assert_eq!(read(&mut api), ["value"; 2]);
+
+    let decrypter = api.caller.clone();
+    api.caller.context = CallContext::internal();
+    let root = json!({"Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::000000000000:root"}, "Action": "kms:*", "Resource": "*"});
+    let deny = json!({"Effect": "Deny", "Principal": {"AWS": decrypter.arn}, "Action": "kms:Decrypt", "Resource": "*"});
+    let policy = authorization::document(json!([root, deny]));
+    api.call_service(
+        "kms",
+        "PutKeyPolicy",
+        json!({"KeyId": key, "PolicyName": "default", "Policy": policy}),
+    )
+    .unwrap();
+    api.caller = decrypter;
+    assert_eq!(read(&mut api), ["AccessDeniedException"; 2]);
+}
+
+#[test]
+fn a_disabled_key_stops_callers_and_tasks() {
+    let mut api = TestApi::new();
+    let key = store(&mut api);
+    api.call_service("kms", "DisableKey", json!({"KeyId": key}))
+        .unwrap();
+    assert_eq!(read(&mut api), ["DecryptionFailure", "InvalidKeyId"]);
+    assert!(
+        api.secret("db")
+            .unwrap_err()
+            .message()
+            .contains("is disabled")
+    );
+    api.call_service("kms", "EnableKey", json!({"KeyId": key}))
+        .unwrap();
+    assert_eq!(read(&mut api), ["value"; 2]);
+    assert_eq!(api.secret("db").unwrap(), "value");
+}
+
+#[test]
+fn an_unknown_key_is_refused() {
+    let input = json!({"Name": "db", "SecretString": "value", "KmsKeyId": "alias/absent"});
+    assert_eq!(
+        TestApi::new().code("secretsmanager", "CreateSecret", input),
+        "EncryptionFailure"
+    );
+}

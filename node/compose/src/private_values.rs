@@ -1,0 +1,99 @@
+//! Moves values that are not written in the Compose file out of the task definitions, which a read-only key can see, and into
+//! secrets. Such values come from `.env`, from an `env_file` or from the shell, and are where people keep passwords.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_resources::extensions::{ARGUMENT_PREFIX, argument_reference, variable_secret};
+use serde_json::{Value, json};
+
+use super::Project;
+
+/// A shorter value, such as `1` or `yes`, is too common to be recognized inside another text.
+const SEARCHED_MIN_BYTES: usize = 4;
+/// Secrets Manager's limit. A task definition cannot hold a longer value either.
+const VALUE_MAX_BYTES: usize = 65_536;
+/// The cluster compares this variable between versions, to keep PostgreSQL from starting empty.
+const DATA_DIRECTORY: &str = "PGDATA";
+/// The lists of words in a container, each with its part of the name of a word's variable.
+const WORDS: [(&str, &str); 3] = [
+    ("/command", "COMMAND"),
+    ("/entryPoint", "ENTRYPOINT"),
+    ("/healthCheck/command", "HEALTH"),
+];
+
+/// `substituted` has the values of the variables that the files used.
+pub(super) fn move_to_secrets(project: &mut Project, substituted: &BTreeSet<String>) {
+    let prefix = project.secret_prefix();
+    for service in &mut project.services {
+        for container in service.definition["containerDefinitions"]
+            .as_array_mut()
+            .into_iter()
+            .flatten()
+        {
+            let owner = container["name"].as_str().unwrap_or_default().to_owned();
+            let from_files = project.env_file_keys.get(&owner);
+            for (name, value) in take_private(container, from_files, substituted) {
+                let secret = variable_secret(&format!("{prefix}env/{owner}/"), &name);
+                let mut secrets = container["secrets"].as_array().cloned().unwrap_or_default();
+                secrets.push(json!({"name": name, "valueFrom": secret}));
+                container["secrets"] = secrets.into();
+                project.secrets.insert(secret, value);
+            }
+        }
+    }
+}
+
+/// Removes the private variables and words from the container, and returns them by the names of their variables.
+fn take_private(
+    container: &mut Value,
+    from_files: Option<&BTreeSet<String>>,
+    substituted: &BTreeSet<String>,
+) -> BTreeMap<String, String> {
+    let fits = |text: &str| (1..=VALUE_MAX_BYTES).contains(&text.len());
+    let contains_value = |text: &str| {
+        substituted
+            .iter()
+            .any(|value| value.len() >= SEARCHED_MIN_BYTES && text.contains(value))
+    };
+    let mut taken = BTreeMap::new();
+    if let Some(variables) = container
+        .get_mut("environment")
+        .and_then(Value::as_array_mut)
+    {
+        let text = |variable: &Value, member: &str| {
+            variable[member].as_str().unwrap_or_default().to_owned()
+        };
+        let is_private = |variable: &mut Value| {
+            let (name, value) = (text(variable, "name"), text(variable, "value"));
+            let is_from_outside = from_files.is_some_and(|keys| keys.contains(&name))
+                || substituted.contains(&value)
+                || contains_value(&value);
+            // A secret whose name starts with a slash would become a file.
+            is_from_outside && fits(&value) && name != DATA_DIRECTORY && !name.starts_with('/')
+        };
+        taken.extend(
+            variables
+                .extract_if(.., is_private)
+                .map(|variable| (text(&variable, "name"), text(&variable, "value"))),
+        );
+    }
+    for (pointer, part) in WORDS {
+        let words = container
+            .pointer_mut(pointer)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten();
+        // The first word of a health check says whether a shell runs it.
+        for (index, word) in words.enumerate().skip(usize::from(part == "HEALTH")) {
+            if let Some(text) = word
+                .as_str()
+                .filter(|text| fits(text) && contains_value(text))
+            {
+                let name = format!("{ARGUMENT_PREFIX}{part}_{index}");
+                taken.insert(name.clone(), text.to_owned());
+                *word = argument_reference(&name).into();
+            }
+        }
+    }
+    taken
+}

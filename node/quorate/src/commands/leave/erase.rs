@@ -1,0 +1,161 @@
+//! Deletes the files of a node or an agent. A data directory may be shared with other files, so only Quorate's own names are deleted.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use crate::failure::{Exit, Failure};
+use crate::unit::{self, Unit};
+
+/// An agent's files and directories, by their names up to the first dot.
+const AGENT_NAMES: [&str; 22] = [
+    "assignments",
+    "containers",
+    "exits",
+    "faults",
+    "health",
+    "hook",
+    "identity",
+    "identity-tokens",
+    "images",
+    "layers",
+    "lock",
+    "logs",
+    "machine",
+    "marks",
+    "metadata",
+    "network",
+    "paused-for-seed",
+    "registry-port",
+    "secrets",
+    "tasks",
+    "volumes",
+    "wireguard",
+];
+/// A node's files and directories, by their names up to the first dot.
+const NODE_NAMES: [&str; 16] = [
+    "address",
+    "audit",
+    "audit-denials",
+    "audit-reads",
+    "backups",
+    "blobs",
+    "ca",
+    "consensus",
+    "first-access-key",
+    "first-join-tokens",
+    "founding",
+    "logs",
+    "metrics",
+    "peers",
+    "secret",
+    "security",
+];
+const EMPTY_SETTINGS: &str =
+    "# This machine has left its cluster. `quorate init` and `quorate join` write new settings.\n";
+
+/// The result of erasing.
+#[derive(Default)]
+pub(super) struct Erased {
+    /// Descriptions of what is still on the machine.
+    pub(super) kept: Vec<String>,
+}
+
+impl Erased {
+    pub(super) fn agent(
+        &mut self,
+        config: &quorate_agent::Config,
+        settings: Option<&Path>,
+    ) -> Result<(), Failure> {
+        delete_named(&config.data_dir, &AGENT_NAMES)?;
+        self.finish(&Unit::AGENT, &config.data_dir, settings)
+    }
+
+    pub(super) fn node(
+        &mut self,
+        config: &quorate_server::Config,
+        settings: Option<&Path>,
+    ) -> Result<(), Failure> {
+        delete_named(&config.data_dir, &NODE_NAMES)?;
+        delete(&config.key_file())?;
+        let backups = config.backup_dir.clone();
+        if backups.as_ref() == Some(&unit::packaged_backups()) {
+            delete(&unit::packaged_backups())?;
+        }
+        // The user chose these directories, and other nodes may share them.
+        for directory in backups
+            .into_iter()
+            .chain([config.blob_dir()])
+            .filter(|path| path.exists())
+        {
+            self.kept
+                .push(format!("the directory {}", directory.display()));
+        }
+        self.finish(&Unit::SERVER, &config.data_dir, settings)
+    }
+
+    /// Removes the settings, which may have a join token, and then the directory. The settings go last, so that a failed run can be repeated.
+    fn finish(
+        &mut self,
+        unit: &Unit,
+        data_dir: &Path,
+        settings: Option<&Path>,
+    ) -> Result<(), Failure> {
+        match settings {
+            Some(file) if file == unit.file_in(data_dir) => delete(file)?,
+            Some(file) => fs::write(file, EMPTY_SETTINGS).map_err(failed(file))?,
+            None => {}
+        }
+        match fs::remove_dir(data_dir) {
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
+                self.kept
+                    .push(format!("other files in {}", data_dir.display()));
+                Ok(())
+            }
+            // A mount point cannot be removed, and is empty by now.
+            Err(error)
+                if !matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::ResourceBusy
+                ) =>
+            {
+                Err(failed(data_dir)(error))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn delete_named(directory: &Path, names: &[&str]) -> Result<(), Failure> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(failed(directory))?,
+    };
+    for entry in entries {
+        let path = entry.map_err(failed(directory))?.path();
+        if path
+            .file_prefix()
+            .is_some_and(|prefix| names.iter().any(|name| prefix == *name))
+        {
+            delete(&path)?;
+        }
+    }
+    Ok(())
+}
+
+fn delete(path: &Path) -> Result<(), Failure> {
+    let result = match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        _ => fs::remove_file(path),
+    };
+    result.map_err(failed(path))
+}
+
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> Failure {
+    move |error| {
+        Failure::new(Exit::DataDir, format!("cannot delete {}", path.display()))
+            .because(error)
+            .next("fix the cause, and run as root: quorate leave --erase-only")
+    }
+}
