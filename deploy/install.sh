@@ -88,7 +88,7 @@ install_package() {
         apt-get update -qq -o Acquire::Retries=0 || true
                 [ -e /usr/bin/quorate ] || set -- --reinstall
         apt-get install -y -q --no-remove -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold "$@" "$work/$file" ||
-            fail "apt could not install $file. If it is an older version, read /usr/share/doc/quorate/docs/how-to/upgrade.md, and then install it with apt-get install --allow-downgrades"
+            fail "apt could not install $file. If it is an older version, read CHANGELOG.md and docs/how-to/upgrade.md in /usr/share/doc/quorate, and then install it with apt-get install --allow-downgrades"
         ;;
     rpm) dnf install -y "$work/$file" ;;
     tarball)
