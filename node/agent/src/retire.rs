@@ -24,7 +24,16 @@ pub async fn local_instance(config: &Config) -> Result<Option<LocalInstance>, Ag
     if identity.runtime() == Some(RuntimeChoice::Docker) {
         let docker = Docker::connect(config).await.map_err(failed)?;
         let copies = docker.volume_copies(&[]).await.map_err(failed)?;
-        volumes.extend(copies.into_iter().map(|copy| copy.runtime_name));
+        let of_others = docker
+            .volumes_of_others(&identity.all())
+            .await
+            .map_err(failed)?;
+        volumes.extend(
+            copies
+                .into_iter()
+                .map(|copy| copy.runtime_name)
+                .filter(|name| !of_others.contains(name)),
+        );
     }
     let mut completed = config.clone();
     if let Some(enrollment) =

@@ -39,8 +39,67 @@ pub(super) fn move_to_secrets(project: &mut Project, substituted: &BTreeSet<Stri
                 container["secrets"] = secrets.into();
                 project.secrets.insert(secret, value);
             }
+            for (name, value) in take_log_options(container, substituted) {
+                let secret = variable_secret(&format!("{prefix}logging/{owner}/"), &name);
+                let mut options = container["logConfiguration"]["secretOptions"]
+                    .as_array()
+                    .cloned()
+                    .unwrap_or_default();
+                options.push(json!({"name": name, "valueFrom": secret}));
+                container["logConfiguration"]["secretOptions"] = options.into();
+                project.secrets.insert(secret, value);
+            }
+        }
+        for volume in service.definition["volumes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+        {
+            let options = volume["dockerVolumeConfiguration"]["driverOpts"]["o"]
+                .as_str()
+                .unwrap_or_default();
+            if options
+                .split(',')
+                .any(|option| option.starts_with("pass") && contains_any(option, substituted))
+            {
+                project.notes.risks.extend([format!(
+                    "volumes: the password in the driver_opts of {} cannot be stored as a secret, so a read-only key could read it. \
+                     Mount the share on the machines, and use its path.",
+                    volume["name"].as_str().unwrap_or_default()
+                )]);
+            }
         }
     }
+}
+
+fn contains_any(text: &str, values: &BTreeSet<String>) -> bool {
+    values
+        .iter()
+        .any(|value| value.len() >= SEARCHED_MIN_BYTES && text.contains(value))
+}
+
+/// Removes the private options of a log driver that sends the output elsewhere, such as its token.
+fn take_log_options(
+    container: &mut Value,
+    substituted: &BTreeSet<String>,
+) -> BTreeMap<String, String> {
+    let mut taken = BTreeMap::new();
+    let is_remote = !matches!(
+        container["logConfiguration"]["logDriver"].as_str(),
+        None | Some("awslogs" | "json-file" | "local")
+    );
+    if is_remote
+        && let Some(options) = container
+            .pointer_mut("/logConfiguration/options")
+            .and_then(Value::as_object_mut)
+    {
+        let texts = options
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())));
+        taken.extend(texts.filter(|(_, text)| contains_any(text, substituted)));
+        options.retain(|name, _| !taken.contains_key(name));
+    }
+    taken
 }
 
 /// Removes the private variables and words from the container, and returns them by the names of their variables.
@@ -50,11 +109,7 @@ fn take_private(
     substituted: &BTreeSet<String>,
 ) -> BTreeMap<String, String> {
     let fits = |text: &str| (1..=VALUE_MAX_BYTES).contains(&text.len());
-    let contains_value = |text: &str| {
-        substituted
-            .iter()
-            .any(|value| value.len() >= SEARCHED_MIN_BYTES && text.contains(value))
-    };
+    let contains_value = |text: &str| contains_any(text, substituted);
     let mut taken = BTreeMap::new();
     if let Some(variables) = container
         .get_mut("environment")

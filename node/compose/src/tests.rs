@@ -57,8 +57,8 @@ services:
   web:
     image: web:2
     command: [serve, --title, two words]
-    environment: {MODE: live, TAG: 2, EMPTY: "", DEBUG: false}
-    env_file: [{path: missing.env, required: false}]
+    environment: {MODE: $MODE, TAG: $TAG, EMPTY: ""}
+    env_file: [{path: missing.env, required: false}, {path: web.env}]
     ports: [{target: 80, published: "8080"}, {target: 53, published: 53, protocol: udp}]
     volumes: [{type: volume, source: data, target: /data, read_only: true}]
     secrets: [{source: key, target: key}]
@@ -75,7 +75,15 @@ secrets: {key: {file: key.txt}}
         ],
     )
     .unwrap();
-    let long = project(long, &[("key.txt", "live")]).unwrap();
+    let long = project(
+        long,
+        &[
+            ("key.txt", "live"),
+            (".env", "MODE=live\n"),
+            ("web.env", "DEBUG=false\n"),
+        ],
+    )
+    .unwrap();
     for project in [&short, &long] {
         assert_eq!(
             (project.name.as_str(), &project.notes.all()[..]),
@@ -95,7 +103,14 @@ secrets: {key: {file: key.txt}}
         );
         assert_eq!(
             project.secrets,
-            [("compose/my-shop/secrets/key".to_owned(), "live".to_owned())].into()
+            [
+                ("env/web/DEBUG", "false"),
+                ("env/web/MODE", "live"),
+                ("env/web/TAG", "2"),
+                ("secrets/key", "live")
+            ]
+            .map(|(name, value)| (format!("compose/my-shop/{name}"), value.to_owned()))
+            .into()
         );
     }
     assert_eq!(
@@ -110,6 +125,36 @@ secrets: {key: {file: key.txt}}
     assert_eq!(
         container["mountPoints"],
         json!([{"sourceVolume": "my-shop_data", "containerPath": "/data", "readOnly": true}])
+    );
+}
+
+#[test]
+fn no_value_from_outside_the_file_is_in_a_definition() {
+    let text = "services: {web: {image: i, command: [serve, '--password=${PW}'], env_file: web.env, environment: [URL=db://me:$PW@db, PLAIN=shown],
+        healthcheck: {test: 'check $PW'}, logging: {driver: splunk, options: {splunk-token: $PW, splunk-url: 'https://logs'}}}}";
+    let found = project(
+        text,
+        &[(".env", "PW=hunter2\n"), ("web.env", "TOKEN=sesame\n")],
+    )
+    .unwrap();
+    let definition = found.services[0].definition.to_string();
+    assert!(
+        !definition.contains("hunter2")
+            && !definition.contains("sesame")
+            && definition.contains("shown"),
+        "{definition}"
+    );
+    let values = BTreeSet::from_iter(found.secrets.values().map(String::as_str));
+    assert_eq!(
+        values,
+        [
+            "--password=hunter2",
+            "check hunter2",
+            "db://me:hunter2@db",
+            "hunter2",
+            "sesame"
+        ]
+        .into()
     );
 }
 

@@ -135,7 +135,11 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
             .due_at(volume, cx.wall)
             .is_some_and(|at| at <= cx.wall)
     {
-        return Some(order);
+        let options = JobOptions {
+            is_by_default: policy.has_default_schedule,
+            ..JobOptions::default()
+        };
+        return Some(Order { options, ..order });
     }
     let newest = volume
         .history()

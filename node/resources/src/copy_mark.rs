@@ -5,6 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Part of the failure of a backup that has paused its containers for as long as it may. Agents of every release report it in these words.
+pub const PAUSE_LIMIT_REACHED: &str = "within the pause limit";
+
 /// The attribute of an agent that stores marks and enforces them.
 pub const CAPABILITY: &str = "quorate.capability.volume-marks";
 

@@ -270,7 +270,7 @@ def defaults():
     endpoint = f"https://{servers[0].address}:6570"
     ecs, ec2 = boto3.client("ecs", endpoint_url=endpoint), boto3.client("ec2", endpoint_url=endpoint)
     front, back = network_of(ec2, "front"), network_of(ec2, "back")
-    rule = {"IpProtocol": "tcp", "FromPort": 80, "ToPort": 80, "UserIdGroupPairs": [{"GroupId": front["securityGroups"][0]}]}
+    rule = {"IpProtocol": "tcp", "FromPort": 80, "ToPort": 80, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}
     ec2.authorize_security_group_ingress(GroupId=back["securityGroups"][0], IpPermissions=[rule])
     server = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"
     serve(ecs, "back", back, server)
@@ -300,7 +300,7 @@ def defaults():
     assert set(fetched) == {"ok"}, [line for line in fetched if line != "ok"]
     assert writes(servers)[1] == earlier_failures
 
-    # The group of `copied` admits the whole cluster, but a new VPC has no peering.
+    # Both groups admit the whole cluster, but a new VPC has no peering.
     serve(ecs, "stranger", network_of(ec2, "stranger"), f"client=stranger; {client}")
     until("the stranger fails", lambda: {"failed back", "failed copied"} <= set(fetches(servers, "stranger")))
     assert "ok" not in fetches(servers, "stranger")

@@ -5,7 +5,7 @@ use std::process::Command;
 use quorate_tests::harness::quorate_binary;
 use quorate_tests::tools::{client, tool};
 
-fn check(program: &str, name: &str) {
+pub(crate) fn check(program: &str, name: &str) {
     let mut python = Command::new(tool("QUORATE_PYTHON", "python3"));
     python.arg("-B").arg(client(program)).arg(name);
     let status = python.env("QUORATE_BIN", quorate_binary()).status();

@@ -131,8 +131,14 @@ impl RuleSet {
             };
             let verdict = if entry.is_allowed { "return" } else { "drop" };
             self.labels.extend(rule.labels.iter().cloned());
+            // Bridge and host tasks are reached at their machines' own addresses.
+            let covers_tasks = rule
+                .cidr
+                .and_then(quorate_proto::agent::Cidr::net)
+                .is_some_and(|cidr| cidr.prefix_len() > 0 && cidr.contains(&range));
+            let machines = (rule.includes_instances || covers_tasks).then(|| "@hosts".to_owned());
             self.lines.extend(
-                peers(rule, range).map(|peer| {
+                peers(rule, range).chain(machines).map(|peer| {
                     format!("{start} ip {other} {peer}{} {verdict}", ports(rule, side))
                 }),
             );

@@ -101,11 +101,26 @@ fn a_remote_task_costs_one_element_and_only_if_a_local_rule_names_its_group() {
 
 #[test]
 fn rules_and_sets_come_and_go_with_local_tasks() {
-    let (mut fixture, flush) = (Fixture::new(), "flush chain ingress\nflush chain egress\n");
+    let mut fixture = Fixture::new();
+    let chains = [
+        "ingress",
+        "egress",
+        "vpcs",
+        "acl_in",
+        "acl_in_reply",
+        "acl_out",
+        "acl_out_reply",
+        "host_ports",
+        "outside",
+    ];
+    let flush = chains
+        .map(|chain| format!("flush chain {chain}\n"))
+        .concat();
+    let metadata = "add rule outside ip daddr 169.254.169.254 th dport != 53 reject\n";
     fixture.change([("a", task("10.0.1.2", &["sg-app"]))]);
     assert_eq!(
         fixture.change([("db", None)]),
-        format!("{flush}delete set members_sg_app\n")
+        format!("{flush}delete set members_sg_app\n{metadata}")
     );
     let expected = "add set members_sg_app { type ipv4_addr; }\nadd element members_sg_app { 10.0.1.2 }\n\
         add rule ingress ip daddr { 10.0.0.4 } accept\nadd rule egress ip saddr { 10.0.0.4 } accept\n\
@@ -115,7 +130,7 @@ fn rules_and_sets_come_and_go_with_local_tasks() {
             ("db", task("10.0.0.3", &["sg-db"])),
             ("open", task("10.0.0.4", &[]))
         ]),
-        format!("{flush}{expected}")
+        format!("{flush}{expected}{metadata}")
     );
 }
 

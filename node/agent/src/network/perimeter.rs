@@ -104,8 +104,9 @@ impl Perimeter {
             );
             lines.extend(self.port_drops());
         }
+        // On Google Cloud, this address is also the machine's DNS resolver.
         lines.push(format!(
-            "add rule @T outside ip daddr {CLOUD_METADATA} reject"
+            "add rule @T outside ip daddr {CLOUD_METADATA} th dport != 53 reject"
         ));
         if self.exceptions.is_confined {
             let mut allowed = with_machines(&self.exceptions.allowed_destinations);

@@ -418,6 +418,7 @@ fn has_run(now: &VolumeUser, before: &[VolumeUser]) -> bool {
 
 fn pause_too_long(limit_s: u64) -> String {
     format!(
-        "the remaining changes could not be copied within the pause limit of {limit_s} s. Check the machine's connection to the nodes. If it is good, raise pause-limit or choose another consistency"
+        "the remaining changes could not be copied {} of {limit_s} s. Check the machine's connection to the nodes. If it is good, raise pause-limit or choose another consistency",
+        quorate_resources::copy_mark::PAUSE_LIMIT_REACHED
     )
 }

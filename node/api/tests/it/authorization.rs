@@ -82,6 +82,7 @@ fn a_user_without_policies_can_only_identify_itself_and_sign_in() {
                 "FollowSubscriptionLink",
                 "ListRepositorySummaries",
                 "CreateConsoleLink",
+                "SignOut",
                 "RevokeConsoleToken",
                 "DescribeAccess",
                 "DescribeHistory",

@@ -284,7 +284,7 @@ fn an_agent_update_needs_the_hook_and_reports_its_status() {
         [&shown["agentUpdateStatus"], &shown["statusReason"]],
         [
             "FAILED",
-            "The update hook failed: it exited with 100\nprinted"
+            "The update hook failed: it exited with 100. Its output is in hook/output in the agent's data directory."
         ]
     );
 }

@@ -150,7 +150,12 @@ fn a_launch_compares_content_and_says_what_it_removes() {
     let first = launch(&mut api, "a", full.clone()).unwrap();
     assert_eq!(first["volumes"], json!({"/data": "site_data-bd4741"}));
     assert_eq!(launch(&mut api, "a", full).unwrap()["deploys"], false);
-    let second = launch(&mut api, "a", json!({"host": "a.example"})).unwrap();
+    let kept = launch(&mut api, "a", json!({})).unwrap();
+    assert_eq!(
+        (&kept["deploys"], &kept["removed"]),
+        (&json!(false), &json!([]))
+    );
+    let second = launch(&mut api, "a", json!({"host": "a.example", "reset": true})).unwrap();
     assert_eq!(second["url"], "https://a.example");
     assert_eq!(second["taskDefinition"], "a-site:2");
     assert_eq!(second["volumes"], first["volumes"]);

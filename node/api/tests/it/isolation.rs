@@ -18,6 +18,7 @@ const EXCEPTIONS: [(&str, &[&str]); 7] = [
             "DescribeHistory",
             "GetCallerIdentity",
             "RevokeConsoleToken",
+            "SignOut",
         ],
     ),
     (
@@ -220,6 +221,7 @@ fn a_read_only_key_for_all_clusters_changes_nothing_and_reads_no_secret() {
         [
             "FollowSubscriptionLink",
             "CreateConsoleLink",
+            "SignOut",
             "RevokeConsoleToken"
         ]
     );

@@ -72,21 +72,58 @@ fn reading_needs_the_permission_to_decrypt() {
 
 #[test]
 fn a_disabled_key_stops_callers_and_tasks() {
-    let mut api = TestApi::new();
+    let mut api = TestApi::with_room();
+    api.ok("RunTask", json!({"taskDefinition": "web"}));
+    let task_reads = |api: &TestApi| {
+        let roles = TaskRoles {
+            state: &api.state,
+            arn_scope: &api.arn_scope,
+            now: api.state.now(),
+        };
+        roles.check_secrets(api.state.tasks().next().unwrap(), &["db".to_owned()])
+    };
     let key = store(&mut api);
     api.call_service("kms", "DisableKey", json!({"KeyId": key}))
         .unwrap();
     assert_eq!(read(&mut api), ["DecryptionFailure", "InvalidKeyId"]);
     assert!(
-        api.secret("db")
+        task_reads(&api)
             .unwrap_err()
             .message()
             .contains("is disabled")
     );
+    let put =
+        json!({"SecretId": "db", "SecretString": "other", "ClientRequestToken": "1".repeat(32)});
+    assert_eq!(
+        api.code("secretsmanager", "PutSecretValue", put),
+        "DecryptionFailure"
+    );
     api.call_service("kms", "EnableKey", json!({"KeyId": key}))
         .unwrap();
     assert_eq!(read(&mut api), ["value"; 2]);
-    assert_eq!(api.secret("db").unwrap(), "value");
+    task_reads(&api).unwrap();
+}
+
+#[test]
+fn a_secret_leaves_a_disabled_key_only_with_a_new_value_and_without_its_old_values() {
+    let mut api = TestApi::new();
+    let key = store(&mut api);
+    api.call_service("kms", "DisableKey", json!({"KeyId": key}))
+        .unwrap();
+    let mut update = json!({"SecretId": "db", "KmsKeyId": ""});
+    assert_eq!(
+        api.code("secretsmanager", "UpdateSecret", update.clone()),
+        "DecryptionFailure"
+    );
+    update["SecretString"] = json!("new");
+    api.call_service("secretsmanager", "UpdateSecret", update)
+        .unwrap();
+    assert_eq!(read(&mut api)[0], "new");
+    let previous = json!({"SecretId": "db", "VersionStage": "AWSPREVIOUS"});
+    assert_eq!(
+        api.code("secretsmanager", "GetSecretValue", previous),
+        "ResourceNotFoundException"
+    );
 }
 
 #[test]

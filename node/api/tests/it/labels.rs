@@ -48,7 +48,7 @@ fn unknown_names_and_misspelt_values_are_refused() {
             "of container 'app' is unknown",
         ),
         (
-            &json!({"quorate.offline-restart": "no"}),
+            &json!({"quorate.follow-data": "no"}),
             "shared",
             &none,
             "not 'no'",

@@ -71,7 +71,7 @@ fn copied_ids_become_resources_that_admit_the_cluster() {
 }
 
 #[test]
-fn only_vpcs_whose_groups_admit_each_other_are_peered() {
+fn only_a_vpc_that_admits_other_tasks_is_peered() {
     let mut api = released();
     let [front, back, apart] = ["front", "back", "apart"].map(|name| {
         let vpc = api.vpc();
@@ -82,25 +82,28 @@ fn only_vpcs_whose_groups_admit_each_other_are_peered() {
     });
     api.ec2(
         "AuthorizeSecurityGroupIngress",
-        tcp(&back.1, 5432, &front.1),
+        tcp(&back.1, 5432, &json!("10.0.0.0/8")),
     );
     api.ec2(
         "AuthorizeSecurityGroupIngress",
         tcp(&apart.1, 22, &json!("198.51.100.0/24")),
     );
     upgrade(&mut api);
+    let with_back =
+        |other: &Value| BTreeSet::from([other, &back.0].map(|vpc| text(vpc).to_owned()));
     assert_eq!(
-        peerings(&mut api),
-        [BTreeSet::from(
-            [front.0, back.0].map(|vpc| text(&vpc).to_owned())
-        )]
+        BTreeSet::from_iter(peerings(&mut api)),
+        [with_back(&front.0), with_back(&apart.0)].into()
     );
+    // A rule can name a group of a peered VPC, and of no other.
+    api.ec2("AuthorizeSecurityGroupIngress", tcp(&back.1, 80, &front.1));
     assert_eq!(
-        api.entries()
-            .iter()
-            .filter(|entry| matches!(entry, Entry::Peering(..)))
-            .count(),
-        1
+        api.code(
+            "ec2",
+            "AuthorizeSecurityGroupIngress",
+            tcp(&apart.1, 80, &front.1)
+        ),
+        "InvalidGroup.NotFound"
     );
 }
 

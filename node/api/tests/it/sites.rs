@@ -7,8 +7,9 @@ use super::*;
 #[test]
 fn a_wrong_public_address_changes_nothing() {
     let mut api = TestApi::new();
-    let settings = json!({"encrypted": true, "publicAddresses": ["hq.example:443"]});
-    assert_eq!(api.own_ok("ConfigureNetwork", settings.clone()), settings);
+    let request = json!({"encrypted": true, "publicAddresses": ["hq.example:443"]});
+    let settings = json!({"encrypted": true, "publicAddresses": ["hq.example:443"], "outsideProxies": [], "drillDestinations": []});
+    assert_eq!(api.own_ok("ConfigureNetwork", request), settings);
     for wrong in [
         json!(["hq.example"]),
         json!(["hq.example:0"]),

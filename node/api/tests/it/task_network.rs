@@ -242,7 +242,7 @@ fn a_deleted_group_is_refused_and_keeps_the_tasks_of_a_service_closed() {
     assert!(
         api.refused("RunTask", run(&subnet))
             .1
-            .contains("was deleted")
+            .contains("InvalidGroup.NotFound")
     );
     api.wait(1000);
     assert!(api.entries().iter().any(

@@ -116,6 +116,7 @@ pub fn rule(state: &State, stored: SecurityGroupRule) -> Option<Rule> {
         ..Rule::default()
     };
     match traffic.peer {
+        Peer::CidrIpv4(cidr) if cidr.prefix_len() == 0 => rule.cidr = Some(cidr),
         Peer::CidrIpv4(cidr) => {
             rule.set_range(state, &rows::vpc_of_group(state, &rule.group)?, cidr)?;
         }

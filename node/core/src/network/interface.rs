@@ -82,7 +82,7 @@ pub enum NetworkObstacle {
     /// The instance is not on the task network.
     #[error(
         "It is not on the task network, so it cannot enforce security groups. To see why, run: quorate network check. \
-         To run awsvpc tasks there without security groups, start its agent with --unfiltered-awsvpc."
+         If no instance of the cluster is on that network, you can run awsvpc tasks without security groups: start the agents with --unfiltered-awsvpc."
     )]
     NoTaskNetwork,
     /// The instance's agent would ignore the subnet's network ACL.

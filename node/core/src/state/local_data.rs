@@ -116,11 +116,19 @@ impl State {
     /// The transaction that records where a stopping task has left its data, unless the table has that record already.
     pub(crate) fn record_data_home(&self, task: &Task) -> Option<Transaction> {
         let home = self.data_of(task).filter(|_| self.is_migrated())?;
+        let definition = self.definition(&task.definition)?;
         let id = match task.service_key() {
             Some(key) => service_row(&key),
-            None => family_row(&task.cluster, self.definition(&task.definition)?),
+            None => family_row(&task.cluster, definition),
         };
-        if self.table().read(&id).as_ref() == Some(&home) {
+        let recorded = self.table().read::<DataHome>(&id);
+        // A standalone task may have run elsewhere only because it overlapped with another task of its family.
+        let is_visitor = task.service.is_none()
+            && recorded
+                .clone()
+                .and_then(|it| self.usable(it, definition))
+                .is_some_and(|it| it.instance != task.instance);
+        if is_visitor || recorded.as_ref() == Some(&home) {
             return None;
         }
         Some(Transaction {

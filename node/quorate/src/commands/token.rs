@@ -29,7 +29,7 @@ pub(crate) enum TokenCommand {
         /// Number of machines that can join with the token
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
-        /// Allow agents that join with the token to mark themselves for load balancers, and to relay between sites [default: allowed only in the cluster `default`, without --site]
+        /// Allow agents that join with the token to serve load balancers and get their keys, and to relay between sites [default: allowed only in the cluster `default`, without --site]
         #[arg(long)]
         ingress: bool,
         /// Site of the agents that join with the token, such as a shop. Machines of one site reach each other directly, and prefer each other's tasks

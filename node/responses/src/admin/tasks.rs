@@ -92,6 +92,8 @@ responses! {
         pub copies: Option<Vec<VolumeCopy>>,
         /// The ARNs of the instances that have not reported their copies since the control plane was restored.
         pub unreported_instances: Vec<String>,
+        /// The ARNs of the instances on which a service has data in a host path, or in a shared Docker volume that is not sticky.
+        pub instances_with_local_data: Vec<String>,
     }
 
     pub struct VolumeLocation {

@@ -253,6 +253,21 @@ impl Docker {
             })
             .collect()
     }
+
+    /// The volumes that the containers of another agent on this engine mount. Each of that agent's copies with data has such a container.
+    pub(crate) async fn volumes_of_others(
+        &self,
+        own: &[String],
+    ) -> Result<Vec<String>, RuntimeError> {
+        let all = self.summaries().await?;
+        let of_others = all
+            .iter()
+            .filter(|it| label(it, labels::INSTANCE).is_some_and(|id| !own.contains(id)));
+        Ok(of_others
+            .flat_map(|it| it.mounts.iter().flatten())
+            .filter_map(|mount| mount.name.clone())
+            .collect())
+    }
 }
 
 /// Whether the container mounts the volume for writing, by its name or by a path inside it.

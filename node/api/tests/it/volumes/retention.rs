@@ -137,8 +137,31 @@ fn the_volumes_of_a_task_share_their_destination_retention_and_restore() {
 }
 
 #[test]
-fn backups_are_verified_weekly_and_one_without_a_schedule_grows_old() {
+fn the_default_schedule_displaces_no_backup_that_was_made_by_hand() {
     let mut site = Site::new();
+    site.back_up(2);
+    let ids = |site: &mut Site| {
+        BTreeSet::from_iter(
+            items(&site.described("data")["backups"])
+                .iter()
+                .map(|it| text(&it["id"]).to_owned()),
+        )
+    };
+    let by_hand = ids(&mut site);
+    for _ in 0..12 {
+        site.api.skip_ms(DAY_MS / 24);
+        site.run_schedules();
+        site.finish();
+    }
+    let kept = ids(&mut site);
+    assert!(kept.is_superset(&by_hand));
+    assert_eq!(kept.len(), 2 + 7);
+}
+
+#[test]
+fn backups_are_verified_weekly() {
+    let mut site = Site::new();
+    site.configure(json!({"schedule": "off"}));
     site.back_up(2);
     site.api.skip_ms(6 * DAY_MS);
     site.run_schedules();
@@ -154,6 +177,13 @@ fn backups_are_verified_weekly_and_one_without_a_schedule_grows_old() {
         ),
         (Action::Verify, true, 2)
     );
+}
+
+#[test]
+fn a_backup_that_the_default_schedule_misses_is_overdue() {
+    let mut site = Site::new();
+    site.back_up(1);
+    site.api.skip_ms(DAY_MS);
     assert_eq!(site.described("data")["status"], "Backup overdue");
 }
 

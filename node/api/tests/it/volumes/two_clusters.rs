@@ -110,7 +110,9 @@ impl Cluster {
             "PutBackupDestination",
             json!({"name": DESTINATION, "url": "/nas"}),
         );
-        site.configure(json!({"destination": DESTINATION, "keep": "2", "verify": "off"}));
+        site.configure(
+            json!({"destination": DESTINATION, "schedule": "off", "keep": "2", "verify": "off"}),
+        );
         Self {
             site,
             files: Files::default(),

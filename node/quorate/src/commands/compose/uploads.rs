@@ -28,6 +28,8 @@ pub(super) struct Uploads<'a> {
     secrets: BTreeMap<&'a String, bool>,
 }
 
+/// Where a container definition refers to secrets.
+const SECRET_LISTS: [&str; 2] = ["/secrets", "/logConfiguration/secretOptions"];
 /// Each variable from an `env_file` is a secret, so a project can have hundreds.
 const READS_AT_ONCE: usize = 16;
 
@@ -39,11 +41,17 @@ fn pin_secret(specification: &mut Specification, name: &str, stored: &GetSecretV
         .iter_mut()
         .filter_map(|it| it.definition["containerDefinitions"].as_array_mut())
         .flatten();
-    let secrets = containers
-        .filter_map(|it| it.get_mut("secrets")?.as_array_mut())
-        .flatten();
-    for secret in secrets.filter(|it| it["valueFrom"] == name) {
-        secret["valueFrom"] = format!("{}:::{}", stored.arn, stored.version_id).into();
+    for container in containers {
+        for pointer in SECRET_LISTS {
+            let secrets = container
+                .pointer_mut(pointer)
+                .and_then(serde_json::Value::as_array_mut)
+                .into_iter()
+                .flatten();
+            for secret in secrets.filter(|it| it["valueFrom"] == name) {
+                secret["valueFrom"] = format!("{}:::{}", stored.arn, stored.version_id).into();
+            }
+        }
     }
 }
 
@@ -68,7 +76,11 @@ impl<'a> Uploads<'a> {
             .flat_map(|it| list(&it.definition, "/containerDefinitions"));
         let used = BTreeSet::from_iter(
             containers
-                .flat_map(|it| list(it, "/secrets"))
+                .flat_map(|it| {
+                    SECRET_LISTS
+                        .into_iter()
+                        .flat_map(move |pointer| list(it, pointer))
+                })
                 .map(|it| text(it, "/valueFrom")),
         );
         let mut found = Vec::new();

@@ -204,6 +204,10 @@ pub(super) async fn inspect_or_pull(
         );
         has_pull_failed = !docker(&["pull", "--quiet", "--", image]) && docker(&["version"]);
         facts = inspect(client, image).await?;
+        // Docker's containerd store cannot tell a pulled image from a built one. An agent on this machine would never update the tag.
+        if facts.as_mut().and_then(|it| it.local_id.take()).is_some() {
+            docker(&["rmi", "--", image]);
+        }
     }
     if facts.is_none() {
         super::logs::warn(&format!(

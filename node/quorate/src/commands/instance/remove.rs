@@ -80,6 +80,7 @@ async fn remove(client: &Client, args: &RemoveArgs) -> Result<(), Failure> {
     }
     if !args.force && !registered.is_empty() {
         check_no_volumes(client, which, &alive).await?;
+        check_no_local_data(client, which).await?;
         // A disconnected agent may return meanwhile, and must get no new task.
         set_status(client, which, "DRAINING").await?;
         wait_until_empty(
@@ -108,6 +109,20 @@ async fn remove(client: &Client, args: &RemoveArgs) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Refuses to remove an instance whose data a service would silently lose.
+async fn check_no_local_data(client: &Client, which: &InstancesArgs) -> Result<(), Failure> {
+    let list: VolumeList = client
+        .call_quorate("ListVolumes", json!({"cluster": which.cluster}))
+        .await?
+        .typed()?;
+    let mut holders = list.instances_with_local_data.iter().map(|arn| short(arn));
+    match holders.find(|holder| which.instances.iter().any(|it| short(it) == *holder)) {
+        Some(holder) => Err(Failure::new(Exit::Failed, format!("nothing was removed: a service has its data in a host path or a shared Docker volume of {holder}"))
+            .next("copy the data to the service's next machine, and add --force. Without the copy, the service starts there with an empty directory")),
+        None => Ok(()),
+    }
 }
 
 /// The sticky volumes whose current copies are on the instances.

@@ -7,50 +7,12 @@ use std::path::Path;
 use crate::failure::{Exit, Failure};
 use crate::unit::{self, Unit};
 
-/// An agent's files and directories, by their names up to the first dot.
-const AGENT_NAMES: [&str; 22] = [
-    "assignments",
-    "containers",
-    "exits",
-    "faults",
-    "health",
-    "hook",
-    "identity",
-    "identity-tokens",
-    "images",
-    "layers",
-    "lock",
-    "logs",
-    "machine",
-    "marks",
-    "metadata",
-    "network",
-    "paused-for-seed",
-    "registry-port",
-    "secrets",
-    "tasks",
-    "volumes",
-    "wireguard",
-];
-/// A node's files and directories, by their names up to the first dot.
-const NODE_NAMES: [&str; 16] = [
-    "address",
-    "audit",
-    "audit-denials",
-    "audit-reads",
-    "backups",
-    "blobs",
-    "ca",
-    "consensus",
-    "first-access-key",
-    "first-join-tokens",
-    "founding",
-    "logs",
-    "metrics",
-    "peers",
-    "secret",
-    "security",
-];
+/// An agent's files and directories.
+const AGENT_NAMES: &str = "assignments containers exits faults health hook identity.json identity-tokens images.json layers lock logs \
+    machine.json marks metadata.json network paused-for-seed registry-port secrets tasks volumes wireguard.key";
+/// A node's files and directories.
+const NODE_NAMES: &str = "address audit.log audit-denials.log audit-reads.log backups blobs ca.pem consensus first-access-key \
+    first-join-tokens founding logs metrics secret.key security.json";
 const EMPTY_SETTINGS: &str =
     "# This machine has left its cluster. `quorate init` and `quorate join` write new settings.\n";
 
@@ -67,7 +29,7 @@ impl Erased {
         config: &quorate_agent::Config,
         settings: Option<&Path>,
     ) -> Result<(), Failure> {
-        delete_named(&config.data_dir, &AGENT_NAMES)?;
+        delete_named(&config.data_dir, AGENT_NAMES)?;
         self.finish(&Unit::AGENT, &config.data_dir, settings)
     }
 
@@ -76,8 +38,17 @@ impl Erased {
         config: &quorate_server::Config,
         settings: Option<&Path>,
     ) -> Result<(), Failure> {
-        delete_named(&config.data_dir, &NODE_NAMES)?;
-        delete(&config.key_file())?;
+        delete_named(&config.data_dir, NODE_NAMES)?;
+        let key_file = config.key_file();
+        if key_file.starts_with(&config.data_dir) {
+            delete(&key_file)?;
+        } else {
+            // It may be the user's own copy, or another node's.
+            self.kept.push(format!(
+                "the key file {}. Delete it unless you need it",
+                key_file.display()
+            ));
+        }
         let backups = config.backup_dir.clone();
         if backups.as_ref() == Some(&unit::packaged_backups()) {
             delete(&unit::packaged_backups())?;
@@ -126,21 +97,30 @@ impl Erased {
     }
 }
 
-fn delete_named(directory: &Path, names: &[&str]) -> Result<(), Failure> {
+fn delete_named(directory: &Path, names: &str) -> Result<(), Failure> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(failed(directory))?,
     };
     for entry in entries {
         let path = entry.map_err(failed(directory))?.path();
-        if path
-            .file_prefix()
-            .is_some_and(|prefix| names.iter().any(|name| prefix == *name))
+        let found = path.file_name().unwrap_or_default().to_string_lossy();
+        if names
+            .split(' ')
+            .any(|name| is_form_of(found.trim_start_matches('.'), name))
         {
             delete(&path)?;
         }
     }
     Ok(())
+}
+
+/// Whether `found` is the name itself, or a rotated, temporary or set-aside form of it.
+fn is_form_of(found: &str, name: &str) -> bool {
+    let has_forms = name.contains('.') || name == "consensus";
+    found
+        .strip_prefix(name)
+        .is_some_and(|rest| rest.is_empty() || has_forms && rest.starts_with('.'))
 }
 
 fn delete(path: &Path) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_agent::{AgentError, LocalInstance};
 use quorate_client::Client;
+use quorate_responses::admin::{Node, NodeList};
 use tokio::time::{Instant, sleep};
 
 use self::erase::Erased;
@@ -47,8 +48,8 @@ pub(crate) struct LeaveArgs {
     /// Do not call the cluster. Use this after `quorate instance remove` and `quorate node remove`, or if the cluster is gone
     #[arg(long)]
     erase_only: bool,
-    /// Do not wait for tasks to move, and leave even with the current copy of a volume, or if the number of voters becomes even
-    #[arg(long, conflicts_with = "erase_only")]
+    /// Do not wait for tasks to move, and leave even with the current copy of a volume, or if the number of voters becomes even. With --erase-only, erase the cluster's last node
+    #[arg(long)]
     force: bool,
     /// Do not ask for confirmation. This does not answer the question about volumes
     #[arg(long, short)]
@@ -123,6 +124,31 @@ fn agent_failure(error: AgentError) -> Failure {
     Failure::with_code(error.exit_code(), "the agent's state was not erased").because(error)
 }
 
+fn confirm_erasure(
+    args: &LeaveArgs,
+    agent: Option<&quorate_agent::Config>,
+    node: Option<&quorate_server::Config>,
+) -> Result<(), Failure> {
+    let is_last_node = node
+        .and_then(quorate_server::last_known_peers)
+        .is_some_and(|peers| peers.is_empty());
+    if is_last_node && args.erase_only && !args.force {
+        return Err(Failure::new(Exit::Failed, "nothing was changed: this is the cluster's only node")
+            .next("erasing it deletes the cluster's images, its backups and its key file, without which no off-site backup can be restored. Copy what you need, and add --force"));
+    }
+    if args.yes {
+        return Ok(());
+    }
+    let of_agent = agent.iter().map(|config| &config.data_dir);
+    for path in of_agent.chain(node.iter().map(|config| &config.data_dir)) {
+        note(&format!(
+            "This erases the keys and the state in {}.",
+            path.display()
+        ));
+    }
+    confirm("Take this machine out of its cluster?")
+}
+
 pub(crate) async fn run(args: &LeaveArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let agent = args.agent().await?;
     let node = args.node()?;
@@ -132,16 +158,12 @@ pub(crate) async fn run(args: &LeaveArgs, client_args: &ClientArgs) -> Result<()
                 .next("run the command as root, or name the directory with --data-dir"),
         );
     }
-    if !args.yes {
-        let of_agent = agent.iter().map(|(agent, _)| &agent.config.data_dir);
-        for path in of_agent.chain(node.iter().map(|node| &node.config.data_dir)) {
-            note(&format!(
-                "This erases the keys and the state in {}.",
-                path.display()
-            ));
-        }
-        confirm("Take this machine out of its cluster?")?;
-    }
+    let node_config = node.as_ref().map(|node| &node.config);
+    confirm_erasure(
+        args,
+        agent.as_ref().map(|(agent, _)| &agent.config),
+        node_config,
+    )?;
     let volumes = agent
         .as_ref()
         .map_or(&[][..], |(_, instance)| &instance.volumes);
@@ -151,8 +173,13 @@ pub(crate) async fn run(args: &LeaveArgs, client_args: &ClientArgs) -> Result<()
             .as_ref()
             .map(|(_, instance)| instance)
             .filter(|it| !it.id.is_empty());
-        let node = node.as_ref().map(|node| &node.config);
-        Box::pin(remove_from_cluster(args, client_args, instance, node)).await?;
+        Box::pin(remove_from_cluster(
+            args,
+            client_args,
+            instance,
+            node_config,
+        ))
+        .await?;
     }
     let mut erased = Erased::default();
     let mut advice = String::new();
@@ -197,15 +224,19 @@ async fn remove_from_cluster(
              `quorate node remove` elsewhere, and then here: quorate leave --erase-only",
         )
     })?;
-    let own_id = node.and_then(|config| own_node_id(config, &members.value));
-    let voters_left = members
-        .nodes
-        .iter()
-        .filter(|it| it.votes && Some(it.node_id) != own_id)
-        .count();
-    if own_id.is_some() && (voters_left == 0 || voters_left.is_multiple_of(2) && !args.force) {
+    let own = node
+        .map(|config| own_node(config, &members.value))
+        .transpose()?;
+    let own_id = own.map(|node| node.node_id);
+    let others = || members.nodes.iter().filter(|it| Some(it.node_id) != own_id);
+    // `node remove` promotes a learner in place of a voter.
+    let voters_left =
+        others().filter(|it| it.votes).count() + usize::from(others().any(|it| !it.votes));
+    if own.is_some_and(|node| node.votes)
+        && (voters_left == 0 || voters_left.is_multiple_of(2) && !args.force)
+    {
         return Err(Failure::new(Exit::Failed, format!("nothing was changed: the cluster would have {voters_left} voting nodes"))
-            .next("first add another node. To accept an even number, add --force. To erase the last node, and the cluster with it, use --erase-only"));
+            .next("first join another node. To accept an even number, add --force. To erase the last node, and the cluster with it, use --erase-only --force"));
     }
     if let Some(instance) = instance {
         remove_instance(&client, args, instance).await?;
@@ -240,12 +271,12 @@ async fn remove_instance(
     .await
 }
 
-/// `None` if the node is no longer a member.
-fn own_node_id(
+/// This machine's node among the members.
+fn own_node<'a>(
     config: &quorate_server::Config,
-    members: &quorate_responses::admin::NodeList,
-) -> Option<u64> {
-    let advertised = config.address(0).peer;
+    members: &'a NodeList,
+) -> Result<&'a Node, Failure> {
+    let advertised = config.address(config.node_id.unwrap_or_default()).peer;
     // Without `advertise`, the node follows its machine's address, which can be bound only here.
     let is_local = |address: &str| {
         address.parse::<std::net::SocketAddr>().is_ok_and(|it| {
@@ -258,7 +289,10 @@ fn own_node_id(
         .nodes
         .iter()
         .find(|it| it.peer_address == advertised || is_local(&it.peer_address))
-        .map(|it| it.node_id)
+        .ok_or_else(|| {
+            Failure::new(Exit::NotFound, format!("nothing was changed: the cluster that this command calls has no node at {advertised}"))
+                .next("check the cluster with `quorate node ls`. If this machine's node has been removed already, add --erase-only")
+        })
 }
 
 /// Stops the unit, unless the user has named another installation's directories.

@@ -56,6 +56,12 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     Ok(render::body(&admin::VolumeList {
         volumes,
         copies: Some(copies),
+        instances_with_local_data: cx
+            .state
+            .instances_in(cluster)
+            .filter(|it| cx.state.is_data_home(it))
+            .map(|it| cx.arn_scope.instance(cluster, it.id))
+            .collect(),
         unreported_instances: cx
             .state
             .instances_in(cluster)

@@ -29,7 +29,11 @@ pub(super) fn secret_references(specification: &Specification) -> impl Iterator<
         .iter()
         .flat_map(|it| items(&it.definition["containerDefinitions"]));
     containers
-        .flat_map(|it| items(&it["secrets"]))
+        .flat_map(|it| {
+            items(&it["secrets"])
+                .iter()
+                .chain(items(&it["logConfiguration"]["secretOptions"]))
+        })
         .map(|it| text(&it["valueFrom"]))
 }
 

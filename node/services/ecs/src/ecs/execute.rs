@@ -284,7 +284,8 @@ fn check_configuration(cx: &Context<'_>, task: &Task) -> Result<(), Exception> {
             format!(
                 "The cluster's executeCommandConfiguration has logging=OVERRIDE or a kmsKeyId, but Quorate neither records sessions nor encrypts \
                  them with KMS. To allow sessions, which use TLS and whose commands are in the audit log, run: \
-                 aws ecs update-cluster --cluster {} --configuration 'executeCommandConfiguration={{logging=NONE}}'",
+                 aws ecs update-cluster --cluster {} --configuration 'executeCommandConfiguration={{logging=NONE}}'. \
+                 In Terraform, set logging = \"NONE\" in execute_command_configuration.",
                 task.cluster
             ),
         ));

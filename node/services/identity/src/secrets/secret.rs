@@ -134,8 +134,17 @@ pub(super) fn update(
         .kms_key_id
         .filter(|key| Some(key) != secret.data.kms_key_id.as_ref())
     {
-        // Otherwise a caller could read the value by moving it to another key.
-        super::rows::protected(&secret, cx.arn_scope).map_or(Ok(()), |it| it.check(cx))?;
+        // A caller must not get to read the old values by moving them to another key.
+        if let Some(Err(why)) = super::rows::protected(&secret, cx.arn_scope).map(|it| it.check(cx))
+        {
+            if request.secret_string.is_none() && request.secret_binary.is_none() {
+                return Err(why);
+            }
+            secret.data.stages.clear();
+            for version in std::mem::take(&mut secret.data.versions) {
+                changes.delete_part(&secret, &version.id);
+            }
+        }
         secret.data.kms_key_id = Some(key).filter(|id| !id.is_empty());
         secret.data.kms_key_arn =
             pinned_key(cx, Store::SecretsManager, secret.data.kms_key_id.as_deref())?;

@@ -58,6 +58,9 @@ pub(super) fn add(
     stages: &[String],
     changes: &mut Changes,
 ) -> Result<String, Exception> {
+    if let Some(protected) = super::rows::protected(secret, cx.arn_scope) {
+        protected.check_enabled(cx.state, cx.arn_scope)?;
+    }
     let id = token.unwrap_or_else(|| uuid::Uuid::from_u128(cx.request.as_u128()).to_string());
     if let Some(known) = read(cx.state, cx.keychain, secret, &id)? {
         let text = format!(

@@ -188,7 +188,16 @@ fn group_peer(cx: &Context<'_>, group: &Group, id: Option<&str>) -> Result<Peer,
         .state
         .table()
         .referrers_of_kind(&peer.key, quorate_core::balancing::rows::BALANCER);
+    let is_peered = || {
+        let mut peerings = Record::<quorate_resources::ec2::Peering>::list(cx.state, "");
+        peerings.any(|it| {
+            it.data
+                .other_end(&group.data.vpc_id)
+                .is_some_and(|end| end.vpc_id == peer.data.vpc_id)
+        })
+    };
     if peer.references != group.references
+        && !is_peered()
         && !balancers.any(|it| crate::elbv2::rows::is_shared(&it.key))
     {
         return Err(error(

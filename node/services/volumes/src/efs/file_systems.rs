@@ -200,7 +200,8 @@ pub(super) fn set_policy(
             "InvalidPolicyException",
             "Quorate cannot enforce a file system policy, because the machines mount the share, and its server sees no IAM identity. \
              Restrict the share on its server, and map it only on the machines that may use it. \
-             Only a policy that allows ClientMount, ClientWrite and ClientRootAccess to \"*\", with no Deny and no condition, is accepted.",
+             Only a policy that allows ClientMount, ClientWrite and ClientRootAccess to \"*\", with no Deny and no condition, is accepted. \
+             With the Terraform module terraform-aws-modules/efs, set attach_policy = false.",
         ));
     }
     change(cx, &request.file_system_id, changes, |it| {

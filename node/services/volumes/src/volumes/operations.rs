@@ -60,6 +60,7 @@ pub fn start(
         _ => JobKind::Backup,
     };
     let options = JobOptions {
+        is_by_default: false,
         skips_damage: request.skip_damaged,
         leaves_host_data: request.leave_host_data,
         verifies_all: request.all_backups,

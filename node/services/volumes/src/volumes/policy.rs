@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use quorate_aws::exception::Exception;
 use quorate_core::documents::definition::features::STICKY_LABEL;
 use quorate_core::{Millis, State, StateVersion};
+use quorate_resources::copy_mark::PAUSE_LIMIT_REACHED;
 use quorate_services_base::json::{items, text};
 use quorate_services_base::schedule_expression::Expression;
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,7 @@ pub struct Policy {
     /// How often the backups are read back.
     verify: String,
     /// Whether nobody has chosen the schedule.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_default_schedule: bool,
 }
 
@@ -166,6 +167,7 @@ impl Policy {
     pub(super) fn shown(&self) -> Settings {
         quorate_resources::object(self)
             .into_iter()
+            .filter(|(key, _)| key != "has-default-schedule")
             .map(|(key, value)| {
                 (
                     key,
@@ -233,6 +235,15 @@ impl Policy {
         else {
             return self.next_after(now).and(Some(now));
         };
+        // Nobody has asked for this backup, so it must not freeze a busy program every hour in vain.
+        if self.has_default_schedule
+            && volume
+                .failure
+                .as_ref()
+                .is_some_and(|why| why.contains(PAUSE_LIMIT_REACHED))
+        {
+            return Some(last.plus_ms(DAY_MS));
+        }
         let next = self.next_after(last)?;
         Some(if volume.failure.is_some() {
             next.min(last.plus_ms(RETRY_MS))
@@ -250,10 +261,18 @@ impl Policy {
         oldest_first: &[Backup],
         is_missing: impl Fn(&Backup) -> bool,
     ) -> Vec<String> {
-        let if_present = self.surplus(oldest_first, |_| false);
-        let mut expired = self.surplus(oldest_first, is_missing);
-        expired.retain(|id| if_present.contains(id));
-        expired
+        // Backups that nobody has asked for must not displace the others.
+        let (by_default, others): (Vec<_>, Vec<_>) = oldest_first
+            .iter()
+            .cloned()
+            .partition(|it| self.has_default_schedule && it.is_by_default);
+        let of_group = |group: &[Backup]| {
+            let if_present = self.surplus(group, |_| false);
+            let mut expired = self.surplus(group, &is_missing);
+            expired.retain(|id| if_present.contains(id));
+            expired
+        };
+        [of_group(&by_default), of_group(&others)].concat()
     }
 
     fn surplus(

@@ -174,6 +174,7 @@ pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volu
             consistency: job.consistency(),
             saved: volume.saved.clone(),
             is_of_companion: at > 0,
+            is_by_default: job.options.is_by_default,
             ..Backup::default()
         };
         row.data

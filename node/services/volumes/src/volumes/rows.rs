@@ -157,6 +157,9 @@ pub struct Backup {
     /// Whether the backup has expired in an ancestor's repository, and waits for the job that deletes it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_expired: bool,
+    /// Whether the default schedule made the backup.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_by_default: bool,
 }
 
 /// The result of copying a volume into its repository.
@@ -262,6 +265,9 @@ pub struct JobOptions {
     /// An operator has asked for a backup of a replica while another replica was unavailable.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignores_replicas: bool,
+    /// The default schedule has started the backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_by_default: bool,
 }
 
 impl Resource for Job {
