@@ -44,7 +44,8 @@ def boundaries():
     ecs, (one, two) = site("one", "two")
     ec2 = boto3.client("ec2", endpoint_url=ecs.meta.endpoint_url)
     define(ecs, "web", "awsvpc")
-    assert "quorate network create subnet-a1" in office.sh("quorate task run web --subnet subnet-a1", fails=True)
+    refusal = office.sh("quorate service create web --task-definition web --desired-count 1 --subnet subnet-a1", fails=True)
+    assert "quorate network create subnet-a1" in refusal, refusal
     for name, number in [("a", 1), ("b", 2)]:
         office.sh(f"quorate network create vpc-{name} --cidr 10.{number}.0.0/16; quorate network create subnet-{name}1 subnet-{name}2 sg-{name} --vpc vpc-{name}")
         ec2.authorize_security_group_ingress(GroupId=f"sg-{name}", IpPermissions=[EVERYTHING])
@@ -129,7 +130,8 @@ def private():
     assert not (HOME / "one/agent").exists()
     assert one.sh("docker ps -aq; docker volume ls -q; nft list tables | grep quorate || true") == ""
     assert "only node" in office.sh("quorate leave --yes --erase-only --data-dir node1", fails=True)
-    office.sh("pkill -f -- '--data-dir [n]ode1'; quorate leave --yes --erase-only --force --data-dir node1")
+    office.sh("pkill -f -- '--data-dir [n]ode1'")
+    office.sh("quorate leave --yes --erase-only --force --data-dir node1")
     assert not (HOME / "node1").exists(), os.listdir(HOME / "node1")
 
 

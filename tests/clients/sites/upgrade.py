@@ -280,8 +280,9 @@ def defaults():
     until("both servers answer", lambda: fetches(servers, "front")[-10:] == ["ok"] * 10)
     until("the first rows", lambda: writes(servers)[0])
     until("the balancers", lambda: all(server.page(f"{server.address}:{PORT}") == "shop" for server in servers))
-    machine = next(server for server in servers if server.attempt("docker ps | grep -- '->80/tcp' | grep copied").returncode == 0)
-    published = machine.address + ":" + re.search(r":(\d+)->80/tcp", machine.sh("docker ps | grep copied"))[1]
+    (task,) = ecs.describe_tasks(tasks=ecs.list_tasks(serviceName="copied")["taskArns"])["tasks"]
+    machine = next(server for server in servers if task["containerInstanceArn"].endswith(server.instance_id()))
+    published = f"{machine.address}:{task['containers'][0]['networkBindings'][0]['hostPort']}"
     assert office.page(published) == "ok"
     earlier, earlier_failures = len(fetches(servers, "front")), writes(servers)[1]
     before = [server.containers() for server in servers]

@@ -245,10 +245,7 @@ async fn a_restore_lists_the_images_that_it_lacks_and_a_push_repairs_them() {
     fs::rename(&data_dir, &key)
         .and_then(|()| fs::create_dir(&data_dir))
         .expect("the directory can be moved");
-    let _ = fs::copy(
-        Path::new(&key).join("secret.key"),
-        data_dir.join("secret.key"),
-    );
+    let key_file = text(&cluster.directory().join("secret.key"));
     let restored = operator.ok(&[
         "backup",
         "restore",
@@ -257,6 +254,8 @@ async fn a_restore_lists_the_images_that_it_lacks_and_a_push_repairs_them() {
         &saved,
         "--data-dir",
         &text(&data_dir),
+        "--key-file",
+        &key_file,
     ]);
     assert!(
         restored.contains("team/web:3") && !restored.contains("team/web:2"),

@@ -275,23 +275,35 @@ async fn every_node_is_destroyed_and_a_backup_begins_a_new_cluster() {
     let story = Story::begin(&cluster).await;
     let operator = Operator::of(&cluster);
     let file = folder.path().join("saved.backup");
+    let key_file = text(&cluster.directory().join("secret.key"));
     let saved = json_of(&operator, &["backup", "save", &text(&file)]);
     assert_eq!(saved["keyFile"], Value::Null, "{saved}");
 
     // This task is not in the backup, so it is stopped after the restore.
     let late = story.any.run(&story.definition, 1).await;
     story.any.running(&late).await;
-    the_schedule_is_kept(&kept, &story.any, &operator).await;
+    the_schedule_is_kept(&kept, &story.any, &operator, &key_file).await;
     for node in ["n1", "n2", "n3"] {
         destroy(&mut cluster, node);
     }
 
     let data_dir = text(&data_dir(&cluster, "n1"));
-    let inspected = json_of(&operator, &["backup", "inspect", &text(&file)]);
+    let inspected = json_of(
+        &operator,
+        &["backup", "inspect", &text(&file), "--key-file", &key_file],
+    );
     assert_eq!(inspected["digest"], saved["digest"]);
     assert_eq!(inspected["contents"]["tasks"], 4, "{inspected}");
-    a_damaged_one_is_refused(&operator, &file, &data_dir);
-    let restore = ["backup", "restore", &text(&file), "--data-dir", &data_dir];
+    a_damaged_one_is_refused(&operator, &file, &data_dir, &key_file);
+    let restore = [
+        "backup",
+        "restore",
+        &text(&file),
+        "--data-dir",
+        &data_dir,
+        "--key-file",
+        &key_file,
+    ];
     let restored = json_of(&operator, &restore);
     assert_eq!(restored["digest"], saved["digest"]);
     assert_ne!(restored["restored"]["clusterId"], saved["clusterId"]);
@@ -328,7 +340,7 @@ fn json_of(operator: &Operator, arguments: &[&str]) -> Value {
 }
 
 /// Checks that each node retains its newest backups, and that each backup is complete.
-async fn the_schedule_is_kept(directory: &Path, ecs: &Ecs, operator: &Operator) {
+async fn the_schedule_is_kept(directory: &Path, ecs: &Ecs, operator: &Operator, key_file: &str) {
     let list = || {
         let names = fs::read_dir(directory)
             .ok()?
@@ -350,14 +362,17 @@ async fn the_schedule_is_kept(directory: &Path, ecs: &Ecs, operator: &Operator) 
         },
     )
     .await;
-    let inspected = json_of(operator, &["backup", "inspect", &text(&copy)]);
+    let inspected = json_of(
+        operator,
+        &["backup", "inspect", &text(&copy), "--key-file", key_file],
+    );
     assert!(
         inspected["contents"]["containerInstances"].is_number(),
         "{inspected}"
     );
 }
 
-fn a_damaged_one_is_refused(operator: &Operator, file: &Path, data_dir: &str) {
+fn a_damaged_one_is_refused(operator: &Operator, file: &Path, data_dir: &str, key_file: &str) {
     let mut bytes = fs::read(file).expect("the backup can be read");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -368,7 +383,8 @@ fn a_damaged_one_is_refused(operator: &Operator, file: &Path, data_dir: &str) {
         vec!["backup", "inspect", &damaged],
         [&["backup", "restore", &damaged], &restore[..]].concat(),
     ] {
-        let (code, _, refused) = operator.run(&arguments);
+        let (code, _, refused) =
+            operator.run(&[&arguments[..], &["--key-file", key_file]].concat());
         assert_eq!(code, FAILED, "{refused}");
         assert!(refused.contains("damaged"), "{refused}");
     }

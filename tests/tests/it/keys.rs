@@ -113,7 +113,7 @@ async fn a_new_key_is_accepted_by_every_node_at_once() {
 async fn an_open_event_stream_ends_when_its_key_is_disabled() {
     let cluster = TestCluster::start(|options| options.agents = 0).await;
     let endpoint = &endpoints(&cluster)[0];
-    let made = key(&["create", "reader"], &cluster, endpoint).await["accessKey"].take();
+    let made = key(&["create", "reader", "--admin"], &cluster, endpoint).await["accessKey"].take();
     let id = text(&made["accessKeyId"]);
     let mut events = client(endpoint, id, text(&made["secretAccessKey"])).events(EventQuery {
         kind: Some("task".to_owned()),
@@ -136,7 +136,7 @@ async fn an_open_event_stream_ends_when_its_key_is_disabled() {
 async fn a_key_is_good_at_every_node_until_it_is_switched_off() {
     let mut cluster = TestCluster::start(|options| options.agents = 0).await;
     let endpoints = endpoints(&cluster);
-    let made = key(&["create", "ci"], &cluster, &endpoints[1]).await;
+    let made = key(&["create", "ci", "--admin"], &cluster, &endpoints[1]).await;
     let (id, secret) = (
         text(&made["accessKey"]["accessKeyId"]).to_owned(),
         text(&made["accessKey"]["secretAccessKey"]).to_owned(),

@@ -122,15 +122,18 @@ fn rules_and_sets_come_and_go_with_local_tasks() {
         fixture.change([("db", None)]),
         format!("{flush}delete set members_sg_app\n{metadata}")
     );
-    let expected = "add set members_sg_app { type ipv4_addr; }\nadd element members_sg_app { 10.0.1.2 }\n\
-        add rule ingress ip daddr { 10.0.0.4 } accept\nadd rule egress ip saddr { 10.0.0.4 } accept\n\
+    let sets =
+        "add set members_sg_app { type ipv4_addr; }\nadd element members_sg_app { 10.0.1.2 }\n";
+    // A task without groups admits the cluster.
+    let expected = "add rule ingress ip daddr { 10.0.0.4 } ip saddr 10.0.0.0/16 accept\nadd rule ingress ip daddr { 10.0.0.4 } ip saddr @hosts accept\n\
+        add rule egress ip saddr { 10.0.0.4 } accept\n\
         add rule ingress ip daddr { 10.0.0.3 } ip saddr @members_sg_app meta l4proto 6 th dport 5432 accept\n";
     assert_eq!(
         fixture.change([
             ("db", task("10.0.0.3", &["sg-db"])),
             ("open", task("10.0.0.4", &[]))
         ]),
-        format!("{flush}{expected}{metadata}")
+        format!("{flush}{sets}{metadata}{expected}")
     );
 }
 

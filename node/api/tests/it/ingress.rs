@@ -167,6 +167,31 @@ fn a_launch_compares_content_and_says_what_it_removes() {
 }
 
 #[test]
+fn the_secrets_of_a_launch_belong_to_its_cluster_and_go_with_its_service() {
+    let mut api = two_clusters();
+    let name = launch_secrets_prefix("a", "site") + "TOKEN";
+    let arn = api
+        .call_service(
+            "secretsmanager",
+            "CreateSecret",
+            json!({"Name": name, "SecretString": "x"}),
+        )
+        .unwrap()["ARN"]
+        .take();
+    launch(&mut api, "a", json!({"secrets": [["TOKEN", arn]]})).unwrap();
+    let key = quorate_core::table::RowKey::new(quorate_core::table::SECRET, &name);
+    assert_eq!(
+        api.state.table().get(&key).unwrap().value.owner,
+        Some("a".parse().unwrap())
+    );
+    api.ok(
+        "DeleteService",
+        json!({"cluster": "a", "service": "site", "force": true}),
+    );
+    assert!(api.state.table().get(&key).is_none());
+}
+
+#[test]
 fn acme_replaces_a_certificate_of_the_cluster_ca() {
     let mut api = two_clusters();
     let request = json!({"host": "a.example", "tls": true});

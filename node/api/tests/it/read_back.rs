@@ -255,6 +255,7 @@ fn every_member_reads_back_or_is_refused() {
     remember(
         &mut known,
         &json!({
+                    "OpenToAll": document(json!([{"Effect": "Allow", "Principal": "*", "Action": "elasticfilesystem:Client*"}])),
                     "KeyRights": document(json!([{"Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::000000000000:root"}, "Action": "kms:*", "Resource": "*"}])),
                     "Rights": document(json!([{"Effect": "Allow", "Action": "ecs:*", "Resource": "*"}])),
                     "Trust": document(json!([{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "ecs-tasks.amazonaws.com"}}])),

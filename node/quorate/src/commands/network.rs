@@ -100,7 +100,7 @@ async fn create(client: &Client, args: CreateArgs, output: Format) -> Result<(),
             Some(range) if *vpc == id => format!("Created {id} with the range {range}.\n"),
             Some(range) => format!("Created {id} in {vpc}, with the range {range}.\n"),
             None => format!(
-                "Created {id} in {vpc}. It admits nothing until you add rules with: aws ec2 authorize-security-group-ingress --group-id {id}\n"
+                "Created {id} in {vpc}. It admits nothing until you add rules, such as: aws ec2 authorize-security-group-ingress --group-id {id} --protocol tcp --port 80 --cidr 0.0.0.0/0\n"
             ),
         };
         show_text(output, &created, &text)?;

@@ -32,7 +32,7 @@ use super::protocol::{
 use super::request_head::origin;
 use super::response_body::ResponseBody;
 use super::{Handler, HttpConfig, KeyFinder, principal, registry, subscribers, targets};
-use crate::gateway::{Answer, Call, Gateway, Principal, Service};
+use crate::gateway::{Answer, Call, Gateway, Service};
 use crate::security::{AuditRecord, Limiter, Security};
 use crate::{clock, entropy};
 
@@ -325,25 +325,6 @@ impl ApiService {
                 WireFormat::Json.render(None, None, answer, request_id, now())
             }
         }
-    }
-
-    /// Cuts a download off when its credentials are revoked. The client notices that the content is incomplete.
-    pub(super) fn until_revoked(
-        &self,
-        response: Response<ResponseBody>,
-        by: &Principal,
-    ) -> Response<ResponseBody> {
-        let Some(consensus) = self.gateway.as_ref().map(|it| it.consensus().clone()) else {
-            return response;
-        };
-        let credential = quorate_api::access::Credential::of(
-            &consensus.state(),
-            &by.arn,
-            &by.access_key_id,
-            &by.context,
-        );
-        let revoked = crate::revocation::until_revoked(consensus, credential);
-        response.map(|body| ResponseBody::Until(Box::new(body), Box::pin(revoked)))
     }
 
     /// Repeats the checks that allowed a stream until one fails. The reader learns the reason when it connects again.

@@ -16,6 +16,7 @@ mod call_metrics;
 mod connection;
 mod console;
 mod data_channel;
+mod download;
 mod events;
 pub mod health;
 mod issuer;

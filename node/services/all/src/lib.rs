@@ -23,6 +23,7 @@ mod registry;
 pub mod restoration;
 mod steps;
 
+pub use express::secrets::launch_secrets_prefix;
 pub use quorate_services_automation::{automation, events, scheduler};
 pub use quorate_services_base::context::{Caller, Context, Failure, Intent, Outcome, json_body};
 pub use quorate_services_base::operation::{Handler, Kind, MonitoringFn, Operation, ReadFn};

@@ -61,11 +61,11 @@ async fn the_key_file_is_rotated_under_load_and_the_old_one_opens_only_old_backu
     let definition = ecs.register_sleeper("steady").await;
     ecs.running(&ecs.run(&definition, 1).await).await;
     let path = |name: &str| site.cluster.directory().join(name).display().to_string();
-    let [old_key, old_backup, new_backup, plain_backup, restored] = [
+    let [old_key, old_backup, new_backup, default_backup, restored] = [
         "old.key",
         "old.backup",
         "new.backup",
-        "plain.backup",
+        "default.backup",
         "restored",
     ]
     .map(path);
@@ -97,22 +97,20 @@ async fn the_key_file_is_rotated_under_load_and_the_old_one_opens_only_old_backu
     assert!(!works("inspect", &new_backup, &old_key) && works("inspect", &new_backup, &new_key));
     assert!(works("inspect", &old_backup, &old_key) && works("inspect", &old_backup, &new_key));
 
-    let _ = site.operator.ok(&["backup", "save", &plain_backup]);
-    for (key, warns) in [(&old_key, true), (&new_key, false)] {
-        let inspect = ["backup", "inspect", &plain_backup, "--key-file", key];
-        let (code, _, said) = site.operator.run(&inspect);
-        assert_eq!((code, said.contains("is not the key file")), (0, warns));
-    }
+    let _ = site.operator.ok(&["backup", "save", &default_backup]);
+    assert!(
+        !works("inspect", &default_backup, &old_key) && works("inspect", &default_backup, &new_key)
+    );
 
-    // Restored with the old file, the node must not start, let alone open.
+    // Started with the old file, the restored node must not open.
     let _ = site.operator.ok(&[
         "backup",
         "restore",
-        &plain_backup,
+        &default_backup,
         "--data-dir",
         &restored,
         "--key-file",
-        &old_key,
+        &new_key,
     ]);
     let any = "127.0.0.1:0";
     let server = [

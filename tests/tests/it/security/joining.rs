@@ -267,7 +267,7 @@ async fn the_first_access_key_reaches_any_node_and_every_node_writes_backups() {
 }
 
 #[tokio::test]
-async fn a_backup_is_private_and_an_encrypted_one_restores_with_the_key_file() {
+async fn a_backup_is_private_and_encrypted_and_restores_with_the_key_file() {
     let mut site = Site::start(1, 1).await;
     let ecs = site.ecs();
     let tasks = ecs
@@ -287,7 +287,7 @@ async fn a_backup_is_private_and_an_encrypted_one_restores_with_the_key_file() {
     let holds_the_task =
         || String::from_utf8_lossy(&fs::read(&file).unwrap()).contains(ENVIRONMENT);
     assert_eq!(site.operator.run(&["backup", "save", &file]).2, "");
-    assert!(holds_the_task());
+    assert!(!holds_the_task());
     let (code, _, said) = site
         .operator
         .run(&["backup", "save", &file, "--key-file", &key_file]);

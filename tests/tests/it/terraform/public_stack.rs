@@ -38,6 +38,7 @@ async fn it_serves_and_people_hear_of_its_failure_and_recovery() {
     for address in clients.into_iter().chain(["192.0.2.10"]) {
         let _ = run("ip", &["address", "add", address, "dev", "lo"]);
     }
+    fs::write(folder.join(format!(".quorate-share-{FILE_SYSTEM}")), "").unwrap();
     let mut cluster = TestCluster::start_enrolled(|options| {
         (options.agents, options.runtime) = (1, Runtime::Docker);
         options.agent_arguments = vec![

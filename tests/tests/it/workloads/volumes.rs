@@ -25,6 +25,7 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
     );
     fs::create_dir(efs.path().join("team"))
         .and_then(|()| fs::write(efs.path().join("team/file"), "from efs"))
+        .and_then(|()| fs::write(efs.path().join(".quorate-share-fs-1"), ""))
         .expect("a file can be written");
     let setting = format!("fs-1={}", efs.path().display());
     let cluster = docker_cluster(|options| {

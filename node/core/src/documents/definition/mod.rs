@@ -6,6 +6,7 @@ mod cache;
 mod extensions;
 pub mod features;
 mod health;
+mod mounts;
 pub mod privileges;
 mod raw;
 mod references;

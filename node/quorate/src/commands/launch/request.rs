@@ -184,11 +184,8 @@ impl LaunchArgs {
         name: &str,
         value: &str,
     ) -> Result<String, Failure> {
-        // A key that may deploy in a cluster may write that cluster's secrets under compose/. No project has a dot in its name.
-        let prefix = format!(
-            "compose/launch.{}.{service}/",
-            crate::render::short(&self.cluster)
-        );
+        let prefix =
+            quorate_api::launch_secrets_prefix(crate::render::short(&self.cluster), service);
         let id = variable_secret(&prefix, name);
         let call = async |operation, input| {
             client

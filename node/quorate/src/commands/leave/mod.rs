@@ -112,7 +112,7 @@ impl LeaveArgs {
         if !io::stdin().is_terminal() {
             return Err(
                 Failure::new(Exit::Usage, format!("nothing was changed: {what}"))
-                    .next("add --delete-volumes or --keep-volumes"),
+                    .next("add --delete-volumes or --keep-volumes. To move the current copies to other machines first, also add --move-volumes"),
             );
         }
         note(&format!("Note that {what}."));
@@ -236,7 +236,10 @@ async fn remove_from_cluster(
         && (voters_left == 0 || voters_left.is_multiple_of(2) && !args.force)
     {
         return Err(Failure::new(Exit::Failed, format!("nothing was changed: the cluster would have {voters_left} voting nodes"))
-            .next("first join another node. To accept an even number, add --force. To erase the last node, and the cluster with it, use --erase-only --force"));
+            .next(match voters_left {
+                0 => "first join another node. To erase the last node, and the cluster with it, use --erase-only --force",
+                _ => "first join another node. To accept an even number, add --force",
+            }));
     }
     if let Some(instance) = instance {
         remove_instance(&client, args, instance).await?;
@@ -309,12 +312,13 @@ fn still_runs(what: &str) -> Failure {
         Exit::DataDir,
         format!("the {what} still runs, so its state was not erased"),
     )
-    .next("stop it, and run: quorate leave --erase-only")
+    .next("stop it, and repeat this command with --erase-only")
 }
 
 /// Waits until the agent has exited, and then removes its containers and its network.
 async fn stop_agent(args: &LeaveArgs, config: &quorate_agent::Config) -> Result<(), Failure> {
     stop_unit(args, &Unit::AGENT)?;
+    note("Waiting for the agent to exit. If it runs in the foreground and goes on, stop it.");
     let deadline = Instant::now() + EXIT_LIMIT;
     loop {
         match Box::pin(quorate_agent::clean(config)).await {
@@ -327,6 +331,7 @@ async fn stop_agent(args: &LeaveArgs, config: &quorate_agent::Config) -> Result<
 
 async fn stop_node(args: &LeaveArgs, config: &quorate_server::Config) -> Result<(), Failure> {
     stop_unit(args, &Unit::SERVER)?;
+    note("Waiting for the node to exit. If it runs in the foreground and goes on, stop it.");
     let deadline = Instant::now() + EXIT_LIMIT;
     while TcpListener::bind(config.peer)
         .is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)

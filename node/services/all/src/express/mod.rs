@@ -5,6 +5,7 @@ pub(crate) mod launch;
 pub(crate) mod network;
 mod route;
 mod scaling;
+pub(crate) mod secrets;
 
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
@@ -190,6 +191,7 @@ fn remove(
         scaling::request(key, json!({})),
     );
     route::remove(&mut record.data.ingress, &mut steps);
+    secrets::remove(&mut steps, key);
     for group in &record.data.ingress.groups {
         steps.remove(
             "elasticloadbalancing:DeleteTargetGroup",

@@ -10,6 +10,7 @@
 //!
 //! Start with `submit.rs`, and then read `pass.rs`.
 
+mod blanked;
 mod checkouts;
 mod definition;
 mod describe;

@@ -19,6 +19,8 @@ pub const BLOB_STORE: &str = "cluster";
 const LABEL_PREFIX: &str = "quorate.backup";
 const VALUE_MAX_BYTES: usize = 2000;
 const DAY_MS: u64 = 86_400_000;
+/// The node setting that the failure names when a backup does not fit on a disk.
+const RESERVE_SETTING: &str = "blob-reserve-mib";
 /// The delay before a failed backup is retried, so that it does not wait until the next day.
 const RETRY_MS: u64 = 3_600_000;
 
@@ -235,13 +237,10 @@ impl Policy {
         else {
             return self.next_after(now).and(Some(now));
         };
-        // Nobody has asked for this backup, so it must not freeze a busy program every hour in vain.
-        if self.has_default_schedule
-            && volume
-                .failure
-                .as_ref()
-                .is_some_and(|why| why.contains(PAUSE_LIMIT_REACHED))
-        {
+        // Nobody has asked for this backup, so it must not freeze a busy program, or fill the nodes' spare space, every hour in vain.
+        let would_recur =
+            |why: &String| why.contains(PAUSE_LIMIT_REACHED) || why.contains(RESERVE_SETTING);
+        if self.has_default_schedule && volume.failure.as_ref().is_some_and(would_recur) {
             return Some(last.plus_ms(DAY_MS));
         }
         let next = self.next_after(last)?;
@@ -363,6 +362,28 @@ pub fn check_labels(definition: &Map<String, Value>) -> Result<(), Exception> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_default_backup_that_would_fail_again_waits_a_day() {
+        let mut policy = Policy::default();
+        policy.use_default_schedule();
+        for (failure, wait_ms) in [
+            (PAUSE_LIMIT_REACHED, DAY_MS),
+            (RESERVE_SETTING, DAY_MS),
+            ("no leader", RETRY_MS),
+        ] {
+            let volume = Volume {
+                attempted_at: Some(Millis(0)),
+                failure: Some(failure.to_owned()),
+                ..Volume::default()
+            };
+            assert_eq!(
+                policy.due_at(&volume, Millis(1)),
+                Some(Millis(wait_ms)),
+                "{failure}"
+            );
+        }
+    }
 
     const HOUR_MS: u64 = DAY_MS / 24;
 

@@ -164,6 +164,7 @@ pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     if deploys && !is_retry {
         wanted.check_image(&cx, &before)?;
         steps = wanted.deploy(steps, service, record)?;
+        super::secrets::assign(&mut steps, &key)?;
     }
     let service = steps
         .state
