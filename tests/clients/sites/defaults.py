@@ -3,7 +3,19 @@
 import json
 import os
 
-from machines import BUSYBOX, HOME, OFFICE, Machine, boto3, found, main, office, read_log, token, until
+from machines import (
+    BUSYBOX,
+    HOME,
+    OFFICE,
+    Machine,
+    boto3,
+    found,
+    main,
+    office,
+    read_log,
+    token,
+    until,
+)
 
 SERVER = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"
 EVERYTHING = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}

@@ -9,7 +9,18 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from machines import BUSYBOX, OFFICE, SUBNET, Machine, boto3, create_subnet, found, office, token, until
+from machines import (
+    BUSYBOX,
+    OFFICE,
+    SUBNET,
+    Machine,
+    boto3,
+    create_subnet,
+    found,
+    office,
+    token,
+    until,
+)
 
 PORT = 7000
 NETWORK = {"awsvpcConfiguration": {"subnets": [SUBNET]}}
