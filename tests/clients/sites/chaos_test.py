@@ -219,7 +219,7 @@ def dev():
     until("the cluster", lambda: "Ctrl-C" in read_log("dev"))
     office.sh("quorate service create web --task-definition quorate-sample --desired-count 2 --wait; quorate service expose web --port 8080")
     wait_for_plan("web")
-    assert verdicts(finish(start("web"), 0)) == ["passed", "skipped", "skipped", "skipped"]
+    assert verdicts(finish(start("web"), 0)) == ["passed"]
 
 
 if __name__ == "__main__":

@@ -237,7 +237,12 @@ impl<'a> ServiceTasks<'a> {
         let is_daemon = self.service.spec.scheduling == Scheduling::Daemon;
         let mut here = self.live.iter().filter(|one| one.instance == instance.id);
         let is_served = here.clone().any(|task| self.is_wanted(task));
+        // Once a cluster has the task network, an `awsvpc` task runs only on that network.
+        let has_network = launch.network_mode != quorate_core::documents::NetworkMode::Awsvpc
+            || instance.enabled_network().is_some()
+            || !self.state.has_task_network(&instance.cluster);
         instance.status == InstanceStatus::Active
+            && has_network
             && instance.connected
             && !instance.is_overcommitted
             && instance.cpu_units_free() >= launch.cpu_reserved()

@@ -52,6 +52,7 @@ fn tofu(judge: &Judge, folder: &Path, stage: u8, arguments: &[&str]) {
 async fn a_stack_is_applied_updated_imported_and_destroyed() {
     let cluster = TestCluster::start_enrolled(|options| {
         options.node_arguments = vec!["--healthy-after=2s".to_owned()];
+        options.agent_arguments = vec!["--unfiltered-awsvpc".to_owned()];
     })
     .await;
     let judge = Judge::before(&cluster, &cluster.followers().await[0]);
