@@ -73,7 +73,11 @@ impl Erased {
         settings: Option<&Path>,
     ) -> Result<(), Failure> {
         match settings {
-            Some(file) if file == unit.file_in(data_dir) => delete(file)?,
+            Some(file)
+                if file.canonicalize().ok() == unit.file_in(data_dir).canonicalize().ok() =>
+            {
+                delete(file)?;
+            }
             Some(file) => fs::write(file, EMPTY_SETTINGS).map_err(failed(file))?,
             None => {}
         }
