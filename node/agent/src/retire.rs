@@ -2,6 +2,7 @@
 
 use crate::config::{AgentError, Config, RuntimeChoice};
 use crate::identity::Identity;
+use crate::runtime::choice::docker_failed;
 use crate::runtime::{Docker, Runtime as _};
 
 /// The instance that this machine's agent is.
@@ -22,12 +23,12 @@ pub async fn local_instance(config: &Config) -> Result<Option<LocalInstance>, Ag
     };
     let mut volumes = Vec::new();
     if identity.runtime() == Some(RuntimeChoice::Docker) {
-        let docker = Docker::connect(config).await.map_err(failed)?;
-        let copies = docker.volume_copies(&[]).await.map_err(failed)?;
+        let docker = Docker::connect(config).await.map_err(docker_failed)?;
+        let copies = docker.volume_copies(&[]).await.map_err(docker_failed)?;
         let of_others = docker
             .volumes_of_others(&identity.all())
             .await
-            .map_err(failed)?;
+            .map_err(docker_failed)?;
         volumes.extend(
             copies
                 .into_iter()
@@ -50,16 +51,9 @@ pub async fn local_instance(config: &Config) -> Result<Option<LocalInstance>, Ag
 
 /// Deletes these Docker volumes. Their containers must have been removed.
 pub async fn delete_volumes(config: &Config, names: &[String]) -> Result<(), AgentError> {
-    let docker = Docker::connect(config).await.map_err(failed)?;
+    let docker = Docker::connect(config).await.map_err(docker_failed)?;
     for name in names {
-        docker.delete_volume(name).await.map_err(failed)?;
+        docker.delete_volume(name).await.map_err(docker_failed)?;
     }
     Ok(())
-}
-
-fn failed(source: crate::runtime::RuntimeError) -> AgentError {
-    AgentError::Runtime {
-        runtime: "docker",
-        source,
-    }
 }

@@ -13,7 +13,7 @@ use super::mounts::{Mount, Mounts};
 use super::{Reader, external_name};
 
 /// Secrets Manager's limit.
-const VALUE_MAX_BYTES: u64 = 65_536;
+pub(super) const VALUE_MAX_BYTES: u64 = 65_536;
 /// The most bytes whose base64 fits [`VALUE_MAX_BYTES`].
 const BINARY_MAX_BYTES: u64 = VALUE_MAX_BYTES / 4 * 3;
 const DEFAULT_MODE: u32 = 0o644;

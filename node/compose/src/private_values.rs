@@ -7,11 +7,10 @@ use quorate_resources::extensions::{ARGUMENT_PREFIX, argument_reference, variabl
 use serde_json::{Value, json};
 
 use super::Project;
+use super::files::VALUE_MAX_BYTES;
 
 /// A shorter value, such as `1` or `yes`, is too common to be recognized inside another text.
 const SEARCHED_MIN_BYTES: usize = 4;
-/// Secrets Manager's limit. A task definition cannot hold a longer value either.
-const VALUE_MAX_BYTES: usize = 65_536;
 /// The cluster compares this variable between versions, to keep PostgreSQL from starting empty.
 const DATA_DIRECTORY: &str = "PGDATA";
 /// The lists of words in a container, each with its part of the name of a word's variable.
@@ -32,22 +31,23 @@ pub(super) fn move_to_secrets(project: &mut Project, substituted: &BTreeSet<Stri
         {
             let owner = container["name"].as_str().unwrap_or_default().to_owned();
             let from_files = project.env_file_keys.get(&owner);
-            for (name, value) in take_private(container, from_files, substituted) {
-                let secret = variable_secret(&format!("{prefix}env/{owner}/"), &name);
-                let mut secrets = container["secrets"].as_array().cloned().unwrap_or_default();
-                secrets.push(json!({"name": name, "valueFrom": secret}));
-                container["secrets"] = secrets.into();
-                project.secrets.insert(secret, value);
+            let variables = take_private(container, from_files, substituted);
+            let log_options = take_log_options(container, substituted);
+            let mut store = |list: &mut Value, kind: &str, values: BTreeMap<String, String>| {
+                let mut references = list.as_array().cloned().unwrap_or_default();
+                for (name, value) in values {
+                    let secret = variable_secret(&format!("{prefix}{kind}/{owner}/"), &name);
+                    references.push(json!({"name": name, "valueFrom": secret}));
+                    project.secrets.insert(secret, value);
+                }
+                *list = references.into();
+            };
+            if !variables.is_empty() {
+                store(&mut container["secrets"], "env", variables);
             }
-            for (name, value) in take_log_options(container, substituted) {
-                let secret = variable_secret(&format!("{prefix}logging/{owner}/"), &name);
-                let mut options = container["logConfiguration"]["secretOptions"]
-                    .as_array()
-                    .cloned()
-                    .unwrap_or_default();
-                options.push(json!({"name": name, "valueFrom": secret}));
-                container["logConfiguration"]["secretOptions"] = options.into();
-                project.secrets.insert(secret, value);
+            if !log_options.is_empty() {
+                let list = &mut container["logConfiguration"]["secretOptions"];
+                store(list, "logging", log_options);
             }
         }
         for volume in service.definition["volumes"]
@@ -108,7 +108,7 @@ fn take_private(
     from_files: Option<&BTreeSet<String>>,
     substituted: &BTreeSet<String>,
 ) -> BTreeMap<String, String> {
-    let fits = |text: &str| (1..=VALUE_MAX_BYTES).contains(&text.len());
+    let fits = |text: &str| (1..=VALUE_MAX_BYTES).contains(&(text.len() as u64));
     let contains_value = |text: &str| contains_any(text, substituted);
     let mut taken = BTreeMap::new();
     if let Some(variables) = container

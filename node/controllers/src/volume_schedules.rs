@@ -172,16 +172,9 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
 }
 
 /// Whether a volume with the default schedule is so new that its program may still be initializing it.
-fn is_too_new(cx: &Context<'_>, holder: &Instance, users: &Users<'_>, name: &str) -> bool {
-    let has_default = || {
-        let volume = Volume::record(cx.state, &holder.cluster, name);
-        volume.is_ok_and(|it| {
-            users
-                .policy(name, &it.data)
-                .is_ok_and(|policy| policy.has_default_schedule)
-        })
-    };
-    cx.now.since_ms(holder.sticky_volumes[name].tied_at) < FIRST_DEFAULT_BACKUP_MS && has_default()
+fn is_too_new(cx: &Context<'_>, holder: &Instance, order: &Order) -> bool {
+    let tied_at = holder.sticky_volumes[&order.names[0]].tied_at;
+    order.options.is_by_default && cx.now.since_ms(tied_at) < FIRST_DEFAULT_BACKUP_MS
 }
 
 /// Starts the job that has waited longest on `holder`. An agent copies only one volume at a time.
@@ -207,7 +200,7 @@ fn start(
 
             order.kind != JobKind::Backup
                 || !replicas::must_wait(cx.state, &holder.cluster, name, users)
-                    && !is_too_new(cx, holder, users, name)
+                    && !is_too_new(cx, holder, order)
         });
     let Some((order, mut row)) =
         due.min_by_key(|(order, row)| (order.kind != JobKind::Backup, row.data.attempted_at))

@@ -76,7 +76,7 @@ pub async fn remove_image(config: &Config, image: &str) -> Result<(), AgentError
     removed.await.map_err(docker_failed)
 }
 
-fn docker_failed(source: RuntimeError) -> AgentError {
+pub(crate) fn docker_failed(source: RuntimeError) -> AgentError {
     AgentError::Runtime {
         runtime: "docker",
         source,

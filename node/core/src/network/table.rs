@@ -476,8 +476,11 @@ fn interface(state: &State, task: &Task) -> Option<Entry> {
 }
 
 fn guarded_ports(state: &State, task: &Task) -> Option<Entry> {
+    if !state.is_migrated() {
+        return None;
+    }
     let ports = filters::guarded_ports(state, task);
-    (state.is_migrated() && !ports.is_empty()).then_some(Entry::GuardedPorts(task.instance, ports))
+    (!ports.is_empty()).then_some(Entry::GuardedPorts(task.instance, ports))
 }
 
 fn perimeter(state: &State) -> Option<Entry> {

@@ -296,19 +296,15 @@ impl ApiService {
             if permission.status != 200 {
                 return Err(permission);
             }
+            let until_revoked = |download| self.until_revoked(download, &call.principal);
             let opened = if let Some(query) = parts
                 .uri
                 .query()
                 .filter(|it| is_backup && it.starts_with("blob="))
             {
-                Box::pin(self.send_blob(query))
-                    .await
-                    .map(|it| self.until_revoked(it, &call.principal))
+                Box::pin(self.send_blob(query)).await.map(until_revoked)
             } else if is_backup {
-                self.backups
-                    .send(deadline)
-                    .await
-                    .map(|it| self.until_revoked(it, &call.principal))
+                self.backups.send(deadline).await.map(until_revoked)
             } else {
                 let refused = Arc::clone(self).until_refused(parts.clone(), call);
                 self.events.stream(parts, deadline, refused).await

@@ -7,13 +7,14 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use quorate_resources::extensions::BASE64_SUFFIX;
+
 use super::api::Mount;
 use super::volumes::bind;
 use crate::config::Config;
 use crate::metadata::identity_tokens;
 use crate::runtime::{ContainerSpec, Key, TaskId};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
-use quorate_resources::extensions::BASE64_SUFFIX;
 
 const SHARED_MEMORY: &str = "/dev/shm";
 /// `f_type` of tmpfs (`linux/magic.h`).

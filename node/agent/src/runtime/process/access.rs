@@ -30,9 +30,13 @@ use crate::runtime::session_io::SessionIo;
 /// How often a session checks that its container still runs.
 const LIVENESS_POLL: Duration = Duration::from_millis(500);
 
-/// Holds the agent's data directory, and whether only the sample application may run.
 #[derive(Clone)]
-pub(crate) struct ProcessAccess(pub(super) PathBuf, pub(super) bool);
+pub(crate) struct ProcessAccess {
+    /// The agent's data directory.
+    pub(super) home: PathBuf,
+    /// Whether only the sample application may run.
+    pub(super) only_sample: bool,
+}
 
 /// The agent's ends of a command's streams.
 struct Streams {
@@ -44,7 +48,7 @@ struct Streams {
 
 impl ProcessAccess {
     pub(crate) fn log_source(&self, runtime_id: &str) -> LogSource {
-        let files = Files::named(&self.0, runtime_id);
+        let files = Files::named(&self.home, runtime_id);
         LogSource::Plain(
             ["stdout", "stderr"].map(|name| files.path(name)),
             logs::OLDER_FILES + 1,
@@ -52,7 +56,7 @@ impl ProcessAccess {
     }
 
     fn running_shim(&self, runtime_id: &str) -> Option<ShimRecord> {
-        Files::named(&self.0, runtime_id)
+        Files::named(&self.home, runtime_id)
             .shim()
             .ok()?
             .filter(|record| record.shim.is_alive())
@@ -98,7 +102,7 @@ impl ProcessAccess {
         terminal: Option<TerminalSize>,
         io: SessionIo,
     ) -> Result<i32, String> {
-        if self.1 {
+        if self.only_sample {
             return Err(super::ONLY_SAMPLE.to_owned());
         }
         let record = self
@@ -163,7 +167,7 @@ impl ProcessAccess {
         let mut command = Command::new(SHIM);
         command
             .args([shim::PROCESS_SHIM, shim::COMMAND])
-            .arg(&self.0)
+            .arg(&self.home)
             .arg(runtime_id)
             .args(&record.cgroups);
         command

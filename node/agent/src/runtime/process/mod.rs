@@ -83,7 +83,10 @@ impl Process {
     }
 
     pub(crate) fn access(&self) -> super::access::Access {
-        super::access::Access::Process(access::ProcessAccess(self.home.clone(), self.only_sample))
+        super::access::Access::Process(access::ProcessAccess {
+            home: self.home.clone(),
+            only_sample: self.only_sample,
+        })
     }
 
     /// Whether CPU and memory limits can be enforced on this host.

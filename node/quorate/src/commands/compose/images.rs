@@ -241,7 +241,8 @@ impl Images {
             {
                 container["image"] = image.name.as_str().into();
                 if let Some(id) = image.facts.as_ref().and_then(|it| it.local_id.as_ref()) {
-                    container["dockerLabels"][image::LOCAL_ID_LABEL] = id.as_str().into();
+                    container["dockerLabels"][quorate_resources::extensions::IMAGE_ID_LABEL] =
+                        id.as_str().into();
                 }
             }
             if keeps_data {

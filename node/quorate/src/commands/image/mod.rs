@@ -19,9 +19,6 @@ use crate::failure::{Exit, Failure};
 use crate::render::{Format, row, show_text, table, time};
 use crate::response::Typed;
 
-/// A container label with the id of an image that exists only in the local Docker engine. Rebuilding the image then changes the definition.
-pub(super) const LOCAL_ID_LABEL: &str = quorate_resources::extensions::IMAGE_ID_LABEL;
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImageCommand {
     /// Push an image from this machine's Docker, and print the name to use in task definitions. Creates the repository if needed

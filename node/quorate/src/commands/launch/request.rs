@@ -278,7 +278,7 @@ impl LaunchArgs {
             docker_labels: BTreeMap::from_iter(
                 facts
                     .local_id
-                    .map(|id| (image::LOCAL_ID_LABEL.to_owned(), id)),
+                    .map(|id| (quorate_resources::extensions::IMAGE_ID_LABEL.to_owned(), id)),
             ),
             volumes: self.volume.iter().cloned().chain(facts.volumes).collect(),
             memory: self.memory,

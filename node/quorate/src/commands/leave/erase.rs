@@ -128,10 +128,10 @@ fn is_form_of(found: &str, name: &str) -> bool {
 }
 
 fn delete(path: &Path) -> Result<(), Failure> {
-    let result = match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
-        _ => fs::remove_file(path),
+    let result = if path.is_dir() {
+        quorate_files::remove_dir(path)
+    } else {
+        quorate_files::remove_file(path)
     };
     result.map_err(failed(path))
 }

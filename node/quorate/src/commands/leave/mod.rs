@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_agent::{AgentError, LocalInstance};
-use quorate_client::Client;
 use quorate_responses::admin::{Node, NodeList};
 use tokio::time::{Instant, sleep};
 
@@ -242,7 +241,14 @@ async fn remove_from_cluster(
             }));
     }
     if let Some(instance) = instance {
-        remove_instance(&client, args, instance).await?;
+        let removal = instance::remove::remove_one(
+            &client,
+            &instance.cluster,
+            &instance.id,
+            args.move_volumes,
+            args.force,
+        );
+        Box::pin(removal).await?;
     }
     match own_id {
         Some(node) => {
@@ -257,21 +263,6 @@ async fn remove_from_cluster(
         }
         None => Ok(()),
     }
-}
-
-async fn remove_instance(
-    client: &Client,
-    args: &LeaveArgs,
-    instance: &LocalInstance,
-) -> Result<(), Failure> {
-    Box::pin(instance::remove::remove_one(
-        client,
-        &instance.cluster,
-        &instance.id,
-        args.move_volumes,
-        args.force,
-    ))
-    .await
 }
 
 /// This machine's node among the members.

@@ -245,9 +245,7 @@ fn create_peerings(cx: &Context<'_>, used: &BTreeSet<NetworkRequest>, changes: &
     let internal =
         Record::<LoadBalancer>::list(cx.state, "").filter(|it| it.data.scheme == Scheme::Internal);
     let mut pairs = BTreeSet::new();
-    let mut connect = |one: &String, other: &String| {
-        pairs.insert((one.min(other).clone(), one.max(other).clone()))
-    };
+    let mut connect = |one: &str, other: &str| pairs.insert(pair(one, other));
     for vpc in internal.filter_map(|it| it.data.vpc_id) {
         for client in groups_by_vpc.keys() {
             connect(&vpc, client);
@@ -274,14 +272,8 @@ fn create_peerings(cx: &Context<'_>, used: &BTreeSet<NetworkRequest>, changes: &
         }
     }
     for existing in Record::<Peering>::list(cx.state, "").map(|it| it.data) {
-        let ends = [
-            existing.requester_vpc_info.vpc_id,
-            existing.accepter_vpc_info.vpc_id,
-        ];
-        pairs.remove(&(
-            ends[0].clone().min(ends[1].clone()),
-            ends[0].clone().max(ends[1].clone()),
-        ));
+        let requester = existing.requester_vpc_info.vpc_id;
+        pairs.remove(&pair(&requester, &existing.accepter_vpc_info.vpc_id));
     }
     let vpc = |id: &String| cx.state.table().read::<Vpc>(id);
     let missing = pairs
@@ -294,6 +286,11 @@ fn create_peerings(cx: &Context<'_>, used: &BTreeSet<NetworkRequest>, changes: &
             PEERING.record(seed, &[], |id| peering::new(cx, id, &one, &other)),
         ));
     }
+}
+
+/// Two VPC ids in an order that does not depend on the direction.
+fn pair(one: &str, other: &str) -> (String, String) {
+    (one.min(other).to_owned(), one.max(other).to_owned())
 }
 
 fn ingress_rules(cx: &Context<'_>, group: &str) -> Vec<quorate_core::network::Rule> {

@@ -7,7 +7,6 @@ use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{Given as _, check_json, derived_id, error};
 use quorate_services_base::tags::pairs;
-
 use serde_json::Value;
 
 use super::rows::*;
