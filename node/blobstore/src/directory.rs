@@ -173,6 +173,16 @@ impl Directory {
         Ok(())
     }
 
+    /// Checks that `bytes` fit, and that a further quarter of the reserve then stays free for images.
+    pub(crate) fn check_room_for_backup(&self, bytes: u64) -> Result<(), BlobError> {
+        self.files.create_dir_all(&self.path)?;
+        let with_images = Self {
+            reserve_bytes: self.reserve_bytes.saturating_add(self.reserve_bytes / 4),
+            ..self.clone()
+        };
+        with_images.check_room(bytes)
+    }
+
     /// Begins a file, if there is room for `expected_bytes`.
     pub fn create(&self, expected_bytes: u64) -> Result<Writer, BlobError> {
         self.files.create_dir_all(&self.path)?;

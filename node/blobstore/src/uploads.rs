@@ -100,6 +100,12 @@ impl BlobStore {
         Ok(upload)
     }
 
+    /// Fails if a backup should not add `bytes` to this node's disk. Backups grow by themselves, so they stop before they block pushes.
+    pub async fn check_room_for_backup(self: &Arc<Self>, bytes: u64) -> Result<(), BlobError> {
+        self.on_disk(move |directory| directory.check_room_for_backup(bytes))
+            .await
+    }
+
     /// Uploads a small blob in one call.
     pub async fn put(self: &Arc<Self>, digest: &Digest, data: Bytes) -> Result<Blob, BlobError> {
         let upload = self.begin("").await?;

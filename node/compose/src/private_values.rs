@@ -102,7 +102,7 @@ fn take_log_options(
     taken
 }
 
-/// Removes the private variables and words from the container, and returns them by the names of their variables.
+/// Removes the private variables, words and labels from the container, and returns them by the names of their variables.
 fn take_private(
     container: &mut Value,
     from_files: Option<&BTreeSet<String>>,
@@ -132,6 +132,16 @@ fn take_private(
                 .map(|variable| (text(&variable, "name"), text(&variable, "value"))),
         );
     }
+    let mut hide = |word: &mut Value, part: &str, index: usize| {
+        if let Some(text) = word
+            .as_str()
+            .filter(|text| fits(text) && contains_value(text))
+        {
+            let name = format!("{ARGUMENT_PREFIX}{part}_{index}");
+            taken.insert(name.clone(), text.to_owned());
+            *word = argument_reference(&name).into();
+        }
+    };
     for (pointer, part) in WORDS {
         let words = container
             .pointer_mut(pointer)
@@ -140,15 +150,24 @@ fn take_private(
             .flatten();
         // The first word of a health check says whether a shell runs it.
         for (index, word) in words.enumerate().skip(usize::from(part == "HEALTH")) {
-            if let Some(text) = word
-                .as_str()
-                .filter(|text| fits(text) && contains_value(text))
-            {
-                let name = format!("{ARGUMENT_PREFIX}{part}_{index}");
-                taken.insert(name.clone(), text.to_owned());
-                *word = argument_reference(&name).into();
-            }
+            hide(word, part, index);
         }
     }
+    let labels = container
+        .get_mut("dockerLabels")
+        .and_then(Value::as_object_mut);
+    let private = labels
+        .into_iter()
+        .flatten()
+        .filter(|(name, _)| !is_read_through_api(name));
+    for (index, (_, value)) in private.enumerate() {
+        hide(value, "LABEL", index);
+    }
     taken
+}
+
+/// Whether Quorate or Traefik reads the label from the task definition. Traefik's middlewares hold passwords.
+fn is_read_through_api(label: &str) -> bool {
+    label.starts_with("quorate.")
+        || label.starts_with("traefik.") && !label.contains(".middlewares.")
 }

@@ -40,7 +40,7 @@ pub use proxy::{
     CONNECT_PORT, ListenerPort, PROXY_MARK, VIRTUAL_RANGE, fetch, listener_ports, matches,
 };
 pub use quorate_resources::STABLE_RANGE;
-pub use security::{Boundaries, joins_members, real_range};
+pub use security::{Boundaries, joins_members, matches_instances, real_range};
 pub use stable::{Destination, StableAddresses, Translation};
 pub use status::read_status;
 pub use table::{Change, LOCAL_KEY, OwnNetwork, Table, gateway};

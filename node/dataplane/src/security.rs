@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use quorate_proto::agent::table_entry::Value;
-use quorate_proto::agent::{Acl, Peering, Rule};
+use quorate_proto::agent::{Acl, Isolation, Peering, Rule};
 
 use crate::table::{Change, Table};
 
@@ -51,13 +51,26 @@ pub fn real_range(rule: &Rule, task_network: Option<Ipv4Net>) -> Option<Ipv4Net>
     rule.cidr?.net().filter(|cidr| !is_nominal(cidr))
 }
 
-/// The network ACLs and the peerings of an endpoint table.
+/// Whether the rule matches the instances' own addresses. Bridge and host tasks are reached there, so an entry of a network ACL that
+/// covers the task network also covers the instances.
+#[must_use]
+pub fn matches_instances(rule: &Rule, task_network: Option<Ipv4Net>) -> bool {
+    let covers_tasks =
+        |(cidr, range): (Ipv4Net, Ipv4Net)| cidr.prefix_len() > 0 && cidr.contains(&range);
+    let cidr = rule.cidr.and_then(quorate_proto::agent::Cidr::net);
+    rule.includes_instances
+        || rule.group.is_empty() && cidr.zip(task_network).is_some_and(covers_tasks)
+}
+
+/// The network ACLs, the isolated subnets and the peerings of an endpoint table.
 #[derive(Default)]
 pub struct Boundaries {
     /// By subnet id.
     acls: BTreeMap<String, Acl>,
     /// By table key.
     peerings: BTreeMap<String, Peering>,
+    /// By table key.
+    isolations: BTreeMap<String, Isolation>,
 }
 
 impl Boundaries {
@@ -74,6 +87,10 @@ impl Boundaries {
                     self.peerings.insert(key.clone(), peering.clone());
                 }
                 (Some(Value::Peering(_)), _) => drop(self.peerings.remove(key)),
+                (_, Some(Value::Isolation(isolation))) => {
+                    self.isolations.insert(key.clone(), isolation.clone());
+                }
+                (Some(Value::Isolation(_)), _) => drop(self.isolations.remove(key)),
                 _ => continue,
             }
             is_changed = true;
@@ -85,6 +102,13 @@ impl Boundaries {
     #[must_use]
     pub fn acl(&self, subnet: &str) -> Option<&Acl> {
         self.acls.get(subnet)
+    }
+
+    /// The subnet's route table, unless that table has a default route.
+    #[must_use]
+    pub fn isolation(&self, subnet: &str) -> Option<&Isolation> {
+        let mut all = self.isolations.values();
+        all.find(|isolation| isolation.subnet_ids.iter().any(|id| id == subnet))
     }
 
     /// The VPC itself, and the VPCs that are peered with it.
@@ -329,7 +353,7 @@ impl Policy {
                     .labels
                     .iter()
                     .any(|label| peer.groups.contains(label) || peer.subnets.contains(label))
-                || rule.includes_instances && peer.is_instance
+                || peer.is_instance && matches_instances(rule, self.range)
         };
         rule.is_egress == is_egress && has_port && has_peer()
     }

@@ -31,13 +31,13 @@ pub const PORTS_MAX: usize = 128;
 
 /// The attribute of an agent that replaces an [`argument_reference`], and decodes a file with [`BASE64_SUFFIX`].
 pub const ARGUMENTS_CAPABILITY: &str = "quorate.capability.secret-arguments";
-/// A secret whose variable starts with this is a word of a command. It is not put into the container's environment.
+/// A secret whose variable starts with this is a word of a command, or the value of a label. It is not put into the container's environment.
 pub const ARGUMENT_PREFIX: &str = "QUORATE_ARGUMENT_";
 
 /// Follows the path of a secret file whose value is base64. The agent writes the decoded bytes to that path.
 pub const BASE64_SUFFIX: &str = ":base64";
 
-/// The word in a command, an entry point or a health check that the agent replaces with the value of the secret `variable`.
+/// The word in a command, an entry point, a health check or a label that the agent replaces with the value of the secret `variable`.
 #[must_use]
 pub fn argument_reference(variable: &str) -> String {
     format!("{{{{{variable}}}}}")

@@ -119,3 +119,6 @@ kinds!(NetworkCheck = "quorate:network-check");
 /// The stable addresses of services and internal balancers. No network routes them: each instance translates them for its own clients.
 pub const STABLE_RANGE: ipnet::Ipv4Net =
     ipnet::Ipv4Net::new_assert(std::net::Ipv4Addr::new(248, 0, 0, 0), 12);
+
+/// The start of the names of the console's cookies. Load balancers do not pass such cookies on to applications.
+pub const CONSOLE_COOKIE_PREFIX: &str = "quorate-";

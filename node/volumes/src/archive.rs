@@ -16,7 +16,7 @@ use crate::blobs::{Index, pack_in};
 use crate::fingerprints::{Fingerprint, Fingerprints};
 use crate::packs::{Packer, SealedBlob};
 use crate::source::{Content, Entry, Walk};
-use crate::{CHUNK_BYTES, Hash, Repository, sha256};
+use crate::{CHUNK_BYTES, EMPTY_TREE, EMPTY_TREE_HALVES, Hash, Repository, sha256};
 
 /// The size of a batch. It limits the open files, and the chunks in memory to 8 MiB.
 const BATCH_ITEMS: usize = 64;
@@ -142,7 +142,7 @@ impl<'a, 'p> Archiver<'a, 'p> {
     fn finish_batch(&mut self) -> io::Result<()> {
         self.repository.backend.progress.check()?;
         let batch = std::mem::take(&mut self.batch);
-        let items: Vec<io::Result<Item<ReadChunk>>> = self.pool.install(|| {
+        let items: Vec<io::Result<Item<Vec<ReadChunk>>>> = self.pool.install(|| {
             batch
                 .into_par_iter()
                 .map(|item| match item {
@@ -154,20 +154,29 @@ impl<'a, 'p> Archiver<'a, 'p> {
         for item in items {
             match item? {
                 Item::Node(node, depth) => self.add_node(*node, depth)?,
-                Item::Chunk(chunk) => self.add_chunk(&chunk)?,
+                Item::Chunk(chunks) => chunks.iter().try_for_each(|chunk| self.add_chunk(chunk))?,
             }
         }
         Ok(())
     }
 
-    fn read(&self, content: &Content, offset: u64) -> io::Result<ReadChunk> {
+    fn read(&self, content: &Content, offset: u64) -> io::Result<Vec<ReadChunk>> {
         let bytes = content.read_chunk(offset)?;
-        let (hash, new_fingerprint) = self.fingerprints.hash(&bytes);
-        Ok(ReadChunk {
-            hash,
-            new_fingerprint,
-            blob: self.seal_if_new(BlobType::Data, hash, &bytes)?,
-        })
+        let parts: &[&[u8]] = if bytes == EMPTY_TREE {
+            &EMPTY_TREE_HALVES
+        } else {
+            &[&bytes]
+        };
+        let chunk = |bytes: &&[u8]| {
+            let (hash, new_fingerprint) = self.fingerprints.hash(bytes);
+            let blob = self.seal_if_new(BlobType::Data, hash, bytes)?;
+            Ok(ReadChunk {
+                hash,
+                new_fingerprint,
+                blob,
+            })
+        };
+        parts.iter().map(chunk).collect()
     }
 
     fn seal_if_new(

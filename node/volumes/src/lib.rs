@@ -46,6 +46,10 @@ pub use self::repository::{Pass, Repository};
 
 /// Databases change pages in place, so chunks have a fixed size. Smaller ones would make the index and the trees too large for memory.
 const CHUNK_BYTES: usize = 128 << 10;
+/// restic's encoding of an empty directory. `rustic_core` would confuse a chunk of these bytes with that tree, and lose one of them.
+const EMPTY_TREE: &[u8] = b"{\"nodes\":[]}\n";
+/// The two chunks that are stored in place of a file's last chunk, if that chunk equals [`EMPTY_TREE`].
+const EMPTY_TREE_HALVES: [&[u8]; 2] = [b"{\"nodes\"", b":[]}\n"];
 /// The pack size. It is small because the agent and the node each hold several packs in memory.
 const PACK_BYTES: usize = 16 << 20;
 /// The directory that holds a volume's files in a snapshot.

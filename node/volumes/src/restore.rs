@@ -14,7 +14,9 @@ use rustic_core::{DataId, TreeId};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use crate::blobs::Blobs;
-use crate::{CHUNK_BYTES, DEPTH_MAX, Progress, ROOT, failed, id_of, metadata};
+use crate::{
+    CHUNK_BYTES, DEPTH_MAX, EMPTY_TREE, EMPTY_TREE_HALVES, Progress, ROOT, failed, id_of, metadata,
+};
 
 const BLOCK_BYTES: usize = 4096;
 /// The maximum number of parts of a large file that are fetched concurrently.
@@ -36,6 +38,8 @@ pub(crate) struct Reader<'a> {
     directory: &'a Path,
     progress: &'a Progress,
     zeros: DataId,
+    /// The ids of [`EMPTY_TREE_HALVES`].
+    empty_tree: [DataId; 2],
 }
 
 fn damaged(what: impl std::fmt::Display) -> io::Error {
@@ -67,6 +71,7 @@ impl<'a> Reader<'a> {
             directory,
             progress: &blobs.of.backend.progress,
             zeros: id_of(&vec![0; CHUNK_BYTES]).into(),
+            empty_tree: EMPTY_TREE_HALVES.map(|half| id_of(half).into()),
         }
     }
 
@@ -249,7 +254,11 @@ impl<'a> Reader<'a> {
 
     fn write_file(&self, path: &Path, node: &Node, old: Option<&Node>) -> io::Result<()> {
         let (wanted, before) = (chunks(Some(node)), chunks(old));
-        if wanted.len() as u64 != node.meta.size.div_ceil(CHUNK_BYTES as u64) {
+        let whole = wanted.strip_suffix(&self.empty_tree);
+        let wanted = whole.unwrap_or(wanted);
+        if wanted.len() as u64 + u64::from(whole.is_some())
+            != node.meta.size.div_ceil(CHUNK_BYTES as u64)
+        {
             return Err(damaged(format!(
                 "the chunks of {:?} do not match the file's size",
                 node.name()
@@ -265,8 +274,14 @@ impl<'a> Reader<'a> {
             .mode(0o600)
             .open(path)?;
         file.set_len(node.meta.size)?;
+        if whole.is_some() {
+            write_chunk(&file, wanted.len(), EMPTY_TREE, false)?;
+        }
         let present = |at: usize| before.get(at).unwrap_or(&self.zeros);
-        let changed = Vec::from_iter((0..wanted.len()).filter(|at| wanted[*at] != *present(*at)));
+        // The place of a half in the old file's list does not say what is on the disk.
+        let is_changed =
+            |at: &usize| wanted[*at] != *present(*at) || self.empty_tree.contains(&wanted[*at]);
+        let changed = Vec::from_iter((0..wanted.len()).filter(is_changed));
         let has_gap = AtomicBool::new(false);
         let write = |part: &[usize]| {
             for &at in part {

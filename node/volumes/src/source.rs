@@ -18,9 +18,6 @@ use crate::{CHUNK_BYTES, DEPTH_MAX, Progress, ROOT};
 /// The path length limit. It leaves room for the volume's directory as a prefix during a restore.
 const PATH_MAX_BYTES: usize = 3500;
 
-/// restic's encoding of an empty directory. `rustic_core` would confuse a file chunk with these bytes with that tree, and lose one.
-const EMPTY_TREE: &[u8; 13] = b"{\"nodes\":[]}\n";
-
 /// A guard that is dropped when the walk has finished reading.
 pub(crate) type Reading = Arc<dyn Send + Sync>;
 
@@ -111,20 +108,8 @@ impl Walk {
             {
                 node.meta.ctime = Some(Timestamp::now());
             }
-            let (file, mut last_chunk) = (File::open(path_of(&handle))?, [0; EMPTY_TREE.len()]);
-            let rest = node.meta.size % CHUNK_BYTES as u64;
-            if rest == last_chunk.len() as u64
-                && file
-                    .read_exact_at(&mut last_chunk, node.meta.size - rest)
-                    .is_ok()
-                && last_chunk == *EMPTY_TREE
-            {
-                return Err(io::Error::other(
-                    "its content equals restic's record of an empty directory, which cannot be stored safely; add a space to it",
-                ));
-            }
             content = Some(Content {
-                file,
+                file: File::open(path_of(&handle))?,
                 size: node.meta.size,
                 path: path.to_owned(),
                 progress: Arc::clone(&self.progress),

@@ -370,6 +370,12 @@ fn a_later_pass_stores_exactly_the_changed_chunks_in_restics_format() {
             "dd if=a/b/same of=big bs=128K count=9 seek=70 conv=notrunc",
             0,
         ),
+        // These files end in a chunk that equals the tree of the empty directory `d`.
+        (r#"echo '{"nodes":[]}' >z; cat a/b/same z >big"#, 0),
+        (
+            r#"printf '{"nodes"' >z; cp a/b/same big; printf '{"nodes":[]}' >>big"#,
+            0,
+        ),
     ] {
         sh(source.path(), change);
         let saved = save(&repository, source.path());

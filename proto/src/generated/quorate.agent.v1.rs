@@ -238,7 +238,7 @@ pub struct TableEntry {
     /// absent: the entry is removed
     #[prost(
         oneof = "table_entry::Value",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
     )]
     pub value: ::core::option::Option<table_entry::Value>,
 }
@@ -303,6 +303,8 @@ pub mod table_entry {
         GuardedPorts(super::GuardedPorts),
         #[prost(message, tag = "27")]
         Perimeter(super::Perimeter),
+        #[prost(message, tag = "28")]
+        Isolation(super::Isolation),
     }
 }
 /// The key is the instance's id.
@@ -372,6 +374,14 @@ pub struct AclEntry {
     pub rule: ::core::option::Option<Rule>,
     #[prost(bool, tag = "2")]
     pub is_allowed: bool,
+}
+/// Subnets without a default route. Their tasks reach no public address outside the cluster, except those in `routes`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Isolation {
+    #[prost(string, repeated, tag = "1")]
+    pub subnet_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "2")]
+    pub routes: ::prost::alloc::vec::Vec<Cidr>,
 }
 /// Two VPCs whose tasks may reach each other.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

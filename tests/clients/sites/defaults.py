@@ -2,6 +2,8 @@
 
 import json
 import os
+import pathlib
+import sys
 
 from machines import (
     BUSYBOX,
@@ -28,6 +30,14 @@ def site(*names):
         machine.run_agent(f"quorate join {token()}")
     until("the task network", lambda: all('"quorate.task-network"' in json.dumps(machine.instance()) for machine in machines))
     return ecs, machines
+
+
+def serve_outside():
+    """Starts a web server at a public address, and returns that address."""
+    outside = "203.0.113.200"
+    office.sh(f"ip address add {outside}/24 dev internet; mkdir outside; echo ok >outside/index.html")
+    office.start("outside", f"exec busybox httpd -f -p {outside}:80 -h outside")
+    return outside
 
 
 def define(ecs, family, mode):
@@ -61,6 +71,8 @@ def boundaries():
     for name, number in [("a", 1), ("b", 2)]:
         office.sh(f"quorate network create vpc-{name} --cidr 10.{number}.0.0/16; quorate network create subnet-{name}1 subnet-{name}2 sg-{name} --vpc vpc-{name}")
         ec2.authorize_security_group_ingress(GroupId=f"sg-{name}", IpPermissions=[EVERYTHING])
+    assert "subnet-a1 exists already" in office.sh("quorate network create vpc-a subnet-a1 sg-a")
+    office.sh("quorate network create subnet-a1 --vpc vpc-b", fails=True)
 
     def start(machine, subnet):
         return Task(ecs, machine, "web", networkConfiguration={"awsvpcConfiguration": {"subnets": [f"subnet-{subnet}"], "securityGroups": [f"sg-{subnet[0]}"]}})
@@ -80,6 +92,17 @@ def boundaries():
     ec2.create_network_acl_entry(NetworkAclId=acl["NetworkAclId"], **denied)
     until("an ACL denies", lambda: not near.reaches(server.address) and not far.reaches(server.address))
     assert friend.reaches(server.address) and server.reaches(far.address)
+
+    outside = serve_outside()
+    until("the outside", lambda: friend.reaches(outside))
+    table = ec2.create_route_table(VpcId="vpc-a")["RouteTable"]["RouteTableId"]
+    ec2.associate_route_table(RouteTableId=table, SubnetId="subnet-a2")
+    until("a table without routes isolates", lambda: not friend.reaches(outside))
+    assert friend.reaches(server.address) and server.reaches(outside)
+    gateway = ec2.create_internet_gateway()["InternetGateway"]["InternetGatewayId"]
+    ec2.attach_internet_gateway(InternetGatewayId=gateway, VpcId="vpc-a")
+    ec2.create_route(RouteTableId=table, DestinationCidrBlock=f"{outside}/32", GatewayId=gateway)
+    until("a route leads out", lambda: friend.reaches(outside))
 
     define(ecs, "bridged", "bridge")
     office.sh("quorate service create bridged --task-definition bridged --desired-count 1 --constraint 'memberOf:attribute:name == one' --wait")
@@ -110,6 +133,7 @@ def private():
         "image": BUSYBOX,
         "command": ["sh", "-c", "echo ${PASSWORD} >/data/argument; while :; do sleep 1; done"],
         "environment": {"URL": "db://me:${PASSWORD}@db"},
+        "labels": {"backup.password": "${PASSWORD}"},
         "secrets": ["store"],
         "volumes": ["data:/data"],
         "stop_signal": "SIGKILL",
@@ -121,6 +145,7 @@ def private():
     seen = office.sh("quorate exec db -- sh -c 'cat /data/argument; echo $URL; od -An -tx1 /run/secrets/store'")
     assert seen.split() == ["hunter2", "db://me:hunter2@db", "fe", "ed", "00"], seen
     assert "hunter2" not in json.dumps(ecs.describe_task_definition(taskDefinition="shop-db"), default=str)
+    assert one.sh("docker ps -q --filter label=backup.password=hunter2")
     office.sh("quorate backup save saved")
     assert b"shop-db" not in (HOME / "saved").read_bytes()
     office.sh("quorate backup inspect saved --key-file node1/secret.key")
@@ -129,9 +154,11 @@ def private():
     key = json.loads(office.sh("quorate key create guest --admin --output json 2>/dev/null"))["accessKey"]
     as_guest = f"AWS_ACCESS_KEY_ID={key['accessKeyId']} AWS_SECRET_ACCESS_KEY={key['secretAccessKey']}"
     shell = office.start("shell", f"{as_guest} exec quorate exec db -- sh -c 'echo opened; sleep 600'")
-    until("the shell", lambda: "opened" in read_log("shell"))
+    forward = office.start("forward", f"{as_guest} exec quorate port-forward shop-db 8123:80")
+    until("the sessions", lambda: "opened" in read_log("shell") and "forwarding" in read_log("forward"))
     office.sh(f"quorate key disable {key['accessKeyId']}")
     assert shell.wait(10) != 0
+    assert not office.page("127.0.0.1:8123") and forward.wait(10) == 6
     until("the default backup", lambda: json.loads(office.sh("quorate volume backups shop_data --output json 2>/dev/null"))["volumes"][0]["backups"], seconds=200)
 
     leave = f"quorate leave --yes --data-dir {HOME}/one/agent"
@@ -147,6 +174,23 @@ def private():
     assert not (HOME / "node1").exists(), os.listdir(HOME / "node1")
 
 
+def images():
+    ecs = found(f"quorate init --advertise {OFFICE}")
+    machine = Machine("one", has_nat=False)
+    machine.wait_for_docker()
+    machine.start("relay", f"exec {sys.executable} {pathlib.Path(__file__).with_name('docker_29.py')} /run/29.sock")
+    until("the relay", lambda: '"Pull"' in machine.attempt(f"curl -s --unix-socket /run/29.sock http://docker/images/{BUSYBOX}/json").stdout)
+    machine.start("one", f"exec quorate join {token()} --data-dir one/agent --docker-host unix:///run/29.sock --attribute name=one")
+    until("the agent", machine.is_connected)
+    define(ecs, "local", "bridge")
+    Task(ecs, machine, "local")
+    assert "busybox" not in read_log("relay")
+    # The relay does see the pull of an image that is missing.
+    ecs.register_task_definition(family="missing", containerDefinitions=[{"name": "app", "image": "localhost:1/missing", "memory": 32}])
+    ecs.run_task(taskDefinition="missing")
+    until("a pull", lambda: "missing" in read_log("relay"))
+
+
 def drill():
     ecs = found(f"quorate init --advertise {OFFICE}")
     define(ecs, "bridged", "bridge")
@@ -158,9 +202,7 @@ def drill():
     machine = Machine("one", has_nat=False)
     machine.run_agent(f"quorate join {token()}")
     until("the task network", lambda: '"quorate.task-network"' in json.dumps(machine.instance()))
-    outside = "203.0.113.200"
-    office.sh(f"ip address add {outside}/24 dev internet; mkdir outside; echo ok >outside/index.html")
-    office.start("outside", f"exec busybox httpd -f -p {outside}:80 -h outside")
+    outside = serve_outside()
     until("the outside", lambda: machine.page(outside))
     tasks = [Task(ecs, machine, "bridged"), Task(ecs, machine, "web", networkConfiguration={"awsvpcConfiguration": {"subnets": ["subnet-1"]}})]
     assert not any(task.reaches(outside) for task in tasks)
@@ -169,4 +211,4 @@ def drill():
 
 
 if __name__ == "__main__":
-    main({"boundaries": boundaries, "private": private, "drill": drill})
+    main({"boundaries": boundaries, "private": private, "images": images, "drill": drill})

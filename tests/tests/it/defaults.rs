@@ -13,6 +13,11 @@ fn slow_values_stay_private_and_a_revoked_key_or_a_retired_machine_keeps_nothing
 }
 
 #[test]
+fn slow_docker_29_replaces_no_local_image() {
+    check("sites/defaults.py", "images");
+}
+
+#[test]
 fn slow_a_drill_reaches_only_the_allowed_ranges() {
     check("sites/defaults.py", "drill");
 }

@@ -1,4 +1,4 @@
-//! Generates the nftables rules that separate VPCs and apply network ACLs. `@T` in a line stands for the table's name. This module
+//! Generates the nftables rules that separate VPCs, and apply network ACLs and route tables. `@T` in a line stands for the table's name. This module
 //! does no I/O.
 //!
 //! The rules see only the first packet of a connection. An ACL is stateless, so that packet is checked twice: as it is, and as its
@@ -8,13 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use quorate_dataplane::Boundaries;
-use quorate_proto::agent::{Acl, Interface, Rule};
+use quorate_dataplane::{Boundaries, matches_instances};
+use quorate_proto::agent::{Acl, Interface, Isolation, Rule};
 
 use super::matches::{ICMP, PortSide, list, peers, ports, set_name};
 
 /// The chains that hold these rules.
-pub(super) const CHAINS: [&str; 5] = ["vpcs", "acl_in", "acl_in_reply", "acl_out", "acl_out_reply"];
+pub(super) const CHAINS: [&str; 6] = [
+    "vpcs",
+    "routes",
+    "acl_in",
+    "acl_in_reply",
+    "acl_out",
+    "acl_out_reply",
+];
+/// The addresses that need no route.
+const PRIVATE_RANGES: &str = "{ 10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16 }";
 const ICMP_ECHO_REPLY: u32 = 0;
 
 /// Rules, and the labels of the address sets that they name.
@@ -64,6 +73,10 @@ pub(super) fn rules(
                 .push(format!("add rule @T vpcs ip daddr {} drop", list(tasks)));
         }
     }
+    let isolated = by_subnet
+        .iter()
+        .filter_map(|(subnet, tasks)| Some((boundaries.isolation(subnet)?, tasks)));
+    rules.isolate(&Vec::from_iter(isolated), range);
     let acls = Vec::from_iter(
         by_subnet
             .iter()
@@ -94,6 +107,23 @@ impl RuleSet {
             list(tasks),
             set_name(label)
         ));
+    }
+
+    fn isolate(&mut self, subnets: &[(&Isolation, &BTreeSet<Ipv4Addr>)], range: Ipv4Net) {
+        if subnets.is_empty() {
+            return;
+        }
+        self.lines.push("add rule @T egress jump routes".to_owned());
+        let inside = [PRIVATE_RANGES, "@hosts", &range.to_string()];
+        self.lines
+            .extend(inside.map(|to| format!("add rule @T routes ip daddr {to} return")));
+        for (isolation, tasks) in subnets {
+            let start = format!("add rule @T routes ip saddr {}", list(tasks));
+            let routes = isolation.routes.iter().filter_map(|route| route.net());
+            self.lines
+                .extend(routes.map(|to| format!("{start} ip daddr {to} return")));
+            self.lines.push(format!("{start} drop"));
+        }
     }
 
     /// Adds one of the four checks of an ACL: for connections that the tasks open or accept, either of the request, which goes to
@@ -131,12 +161,7 @@ impl RuleSet {
             };
             let verdict = if entry.is_allowed { "return" } else { "drop" };
             self.labels.extend(rule.labels.iter().cloned());
-            // Bridge and host tasks are reached at their machines' own addresses.
-            let covers_tasks = rule
-                .cidr
-                .and_then(quorate_proto::agent::Cidr::net)
-                .is_some_and(|cidr| cidr.prefix_len() > 0 && cidr.contains(&range));
-            let machines = (rule.includes_instances || covers_tasks).then(|| "@hosts".to_owned());
+            let machines = matches_instances(rule, Some(range)).then(|| "@hosts".to_owned());
             self.lines.extend(
                 peers(rule, range).chain(machines).map(|peer| {
                     format!("{start} ip {other} {peer}{} {verdict}", ports(rule, side))

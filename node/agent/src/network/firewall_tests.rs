@@ -106,6 +106,7 @@ fn rules_and_sets_come_and_go_with_local_tasks() {
         "ingress",
         "egress",
         "vpcs",
+        "routes",
         "acl_in",
         "acl_in_reply",
         "acl_out",

@@ -502,6 +502,64 @@ fn a_job_that_is_stopped_while_it_waits_ends_with_an_exit_code() {
 }
 
 #[test]
+fn a_restore_does_not_start_a_waiting_job_again() {
+    let mut api = TestApi::with_room();
+    run_job(&mut api, "default", 900);
+    let waiting = run_job(&mut api, "default", 900);
+    let mode = quorate_core::restoration::Mode::Standby;
+    for command in restoration::first_commands(&api.state, mode, api.state.now()) {
+        api.apply(command).unwrap();
+    }
+    let ended = api.ok("DescribeTasks", json!({"tasks": [waiting["taskArn"]]}))["tasks"][0].take();
+    assert_eq!(ended["stopCode"], "TaskFailedToStart");
+}
+
+#[test]
+fn the_machine_with_local_data_is_protected_from_the_first_task_on() {
+    for is_service in [true, false] {
+        let mut api = TestApi::new();
+        let instance = NewInstance {
+            resources: Resources {
+                cpu_units: 1024,
+                memory_mib: 1024,
+                ..Resources::default()
+            },
+            attributes: [("quorate.capability.volumes".into(), "".into())].into(),
+            session: session(1),
+            ..quorate_core::samples::instance(1)
+        };
+        api.apply(Command::RegisterInstance(Box::new(instance)))
+            .unwrap();
+        let container = json!({"name": "app", "image": "app", "memory": 64, "mountPoints": [{"sourceVolume": "data", "containerPath": "/data"}]});
+        let volume = json!({"name": "data", "host": {"sourcePath": "/srv/data"}});
+        api.register(
+            &json!({"family": "job", "containerDefinitions": [container], "volumes": [volume]}),
+        );
+        let holders = |api: &mut TestApi| {
+            api.own_ok("ListVolumes", json!({}))["instancesWithLocalData"]
+                .as_array()
+                .map_or(0, Vec::len)
+        };
+        assert_eq!(holders(&mut api), 0);
+        if is_service {
+            api.ok(
+                "CreateService",
+                json!({"serviceName": "db", "taskDefinition": "job", "desiredCount": 1}),
+            );
+            api.wait(0);
+        } else {
+            api.ok("RunTask", json!({"taskDefinition": "job"}));
+        }
+        let task = api.state.tasks().next().unwrap().id;
+        api.observe(task, TaskStatus::Running, None);
+        if !is_service {
+            api.observe(task, TaskStatus::Stopped, Some(0));
+        }
+        assert_eq!(holders(&mut api), 1, "{is_service}");
+    }
+}
+
+#[test]
 fn the_jobs_of_another_cluster_do_not_starve_a_large_job() {
     let mut api = TestApi::with_room();
     api.ok("CreateCluster", json!({"clusterName": "shop"}));

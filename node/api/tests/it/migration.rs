@@ -143,3 +143,28 @@ fn an_acl_in_use_allows_the_task_network_and_nothing_else() {
         ]
     );
 }
+
+#[test]
+fn a_route_table_in_use_keeps_its_way_out() {
+    let mut api = released();
+    let vpc = api.vpc();
+    let subnets = ["10.20.1.0/24", "10.20.2.0/24"].map(|range| api.subnet(&vpc, range));
+    for subnet in &subnets {
+        let table =
+            api.ec2("CreateRouteTable", json!({"VpcId": vpc}))["RouteTable"]["RouteTableId"].take();
+        api.ec2(
+            "AssociateRouteTable",
+            json!({"RouteTableId": table, "SubnetId": subnet}),
+        );
+    }
+    api.run_in(&subnets[0], &[], 1);
+    let isolated = |api: &mut TestApi| {
+        Vec::from_iter(api.entries().into_iter().filter_map(|entry| match entry {
+            Entry::Isolation(isolation) => Some(isolation.subnets),
+            _ => None,
+        }))
+    };
+    assert!(isolated(&mut api).is_empty());
+    upgrade(&mut api);
+    assert_eq!(isolated(&mut api), [[subnets[1].clone()]]);
+}

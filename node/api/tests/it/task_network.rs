@@ -187,7 +187,13 @@ fn unknown_ids_are_refused_with_the_command_that_creates_them() {
     assert!(!api.entries().iter().any(
         |entry| matches!(entry, Entry::Rule(rule) if rule.group == "sg-1" && !rule.is_egress)
     ));
-    for id in ["subnet-1", "subnet-A", "eni-1", "sg-"] {
+    let repeat = |vpc| json!({"id": "subnet-1", "vpcId": vpc});
+    assert_eq!(
+        api.own_ok("CreateNetworkResource", repeat("vpc-1"))["existed"],
+        true
+    );
+    assert!(api.own("CreateNetworkResource", repeat("vpc-2")).is_err());
+    for id in ["subnet-A", "eni-1", "sg-"] {
         assert!(
             api.own("CreateNetworkResource", json!({"id": id, "vpcId": "vpc-1"}))
                 .is_err(),

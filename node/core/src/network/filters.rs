@@ -1,4 +1,4 @@
-//! Security group rules, network ACLs and guarded host ports, in the form in which instances enforce them.
+//! Security group rules, network ACLs, isolated subnets and guarded host ports, in the form in which instances enforce them.
 //!
 //! Tasks get their addresses from their instances, not from their VPC subnets. A range in a rule therefore matches tasks by the
 //! ids of the subnets that it covers, in addition to real addresses.
@@ -6,7 +6,8 @@
 use ipnet::{IpNet, Ipv4Net};
 use quorate_resources::Resource as _;
 use quorate_resources::ec2::{
-    self, NetworkAcl, Peer, Peering, PrefixList, SecurityGroupRule, Subnet, Vpc,
+    self, Destination, NetworkAcl, Peer, Peering, PrefixList, RouteTable, SecurityGroupRule,
+    Subnet, Vpc,
 };
 
 use super::rows;
@@ -51,6 +52,40 @@ pub struct AclEntry {
     pub rule: Rule,
     /// Whether matching traffic passes.
     pub is_allowed: bool,
+}
+
+/// The subnets of a route table that has no default route. Their tasks reach no public address outside the cluster, except through
+/// a route. Private addresses stay reachable, because the machines' LAN takes the place of the VPC.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Isolation {
+    /// The subnets' ids.
+    pub subnets: Vec<String>,
+    /// The destinations of the table's routes.
+    pub routes: Vec<Ipv4Net>,
+}
+
+impl Isolation {
+    /// Only an explicit association isolates a subnet. Every new VPC has a main table without a default route, which nobody chose.
+    #[must_use]
+    pub fn of(table: &RouteTable) -> Option<Self> {
+        let associated = table.associations.iter();
+        let subnets = Vec::from_iter(associated.filter_map(|it| it.subnet_id.clone()));
+        let routes = Vec::from_iter(table.routes.iter().filter_map(
+            |route| match route.destination {
+                Destination::DestinationCidrBlock(cidr) => Some(cidr),
+                Destination::DestinationIpv6CidrBlock(_) => None,
+            },
+        ));
+        (!subnets.is_empty() && !routes.contains(&Ipv4Net::default()))
+            .then_some(Self { subnets, routes })
+    }
+}
+
+/// The route table that isolates the subnet.
+#[must_use]
+pub fn isolating_table(state: &State, subnet: &Subnet) -> Option<RouteTable> {
+    rows::in_vpc::<RouteTable>(state, &subnet.vpc_id)
+        .find(|table| Isolation::of(table).is_some_and(|it| it.subnets.contains(&subnet.subnet_id)))
 }
 
 impl Rule {

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use quorate_resources::sites::{BOUNDARIES_CAPABILITY, UNFILTERED_ATTRIBUTE};
 use serde::{Deserialize, Serialize};
 
-use super::rows;
+use super::{filters, rows};
 use crate::documents::Document;
 use crate::ids::ClusterName;
 use crate::state::{Instance, State, Task};
@@ -67,8 +67,8 @@ pub struct NetworkNeed {
     missing_subnet: Option<String>,
     /// Whether an instance outside the task network must have the operator's consent to run the task.
     needs_consent: bool,
-    /// Whether a network ACL restricts one of the subnets.
-    has_acl: bool,
+    /// Whether a network ACL or a route table restricts one of the subnets.
+    is_restricted: bool,
 }
 
 /// Why an instance cannot give a task the network that the task asks for.
@@ -85,8 +85,10 @@ pub enum NetworkObstacle {
          If no instance of the cluster is on that network, you can run awsvpc tasks without security groups: start the agents with --unfiltered-awsvpc."
     )]
     NoTaskNetwork,
-    /// The instance's agent would ignore the subnet's network ACL.
-    #[error("Its agent is too old to enforce the subnet's network ACL. Upgrade the agent.")]
+    /// The instance's agent would ignore the subnet's network ACL or route table.
+    #[error(
+        "Its agent is too old to enforce the subnet's network ACL or route table. Upgrade the agent."
+    )]
     OutdatedAgent,
     /// The cluster is a drill, and the task could reach the outside from this instance.
     #[error(
@@ -122,10 +124,11 @@ impl NetworkNeed {
         Self {
             missing_subnet: request.subnets.first().filter(|_| is_missing).cloned(),
             needs_consent: is_migrated,
-            has_acl: is_migrated
-                && known
-                    .iter()
-                    .any(|(_, subnet)| super::filters::acl(state, subnet).is_some()),
+            is_restricted: is_migrated
+                && known.iter().any(|(_, subnet)| {
+                    filters::acl(state, subnet).is_some()
+                        || filters::isolating_table(state, subnet).is_some()
+                }),
             template: TaskNetwork {
                 is_exclusive: has_network
                     && (is_migrated || !known.is_empty() || !groups.is_empty()),
@@ -159,7 +162,8 @@ impl NetworkNeed {
                 self.is_exclusive() || self.needs_consent && !has(UNFILTERED_ATTRIBUTE);
             return is_refused.then_some(NetworkObstacle::NoTaskNetwork);
         }
-        (self.has_acl && !has(BOUNDARIES_CAPABILITY)).then_some(NetworkObstacle::OutdatedAgent)
+        (self.is_restricted && !has(BOUNDARIES_CAPABILITY))
+            .then_some(NetworkObstacle::OutdatedAgent)
     }
 
     /// The network of a task on `instance`, where the same plan has already placed `planned` tasks. A requested subnet in the

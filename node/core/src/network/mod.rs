@@ -12,7 +12,7 @@ mod table;
 
 pub use endpoint::{Endpoint, EndpointPort, Registration, Registry};
 pub(crate) use endpoint::{host_address, host_port_address};
-pub use filters::{Acl, AclEntry, Rule};
+pub use filters::{Acl, AclEntry, Isolation, Rule};
 pub use interface::{NetworkNeed, NetworkObstacle, NetworkRequest, TaskNetwork};
 pub use sites::WireGuardPeer;
 pub use subnet::{InstanceNetwork, NetworkOffer, NetworkSettings};

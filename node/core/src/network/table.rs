@@ -11,11 +11,11 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use ipnet::Ipv4Net;
 use quorate_resources::cloudmap::{self, Namespace};
-use quorate_resources::ec2::{NetworkAcl, Peering, PrefixList};
+use quorate_resources::ec2::{NetworkAcl, Peering, PrefixList, RouteTable};
 use quorate_resources::{NetworkCheck, Resource as _};
 
 use super::endpoint::{Endpoint, host_address};
-use super::filters::{self, Acl, Rule, listed_rules, rule};
+use super::filters::{self, Acl, Isolation, Rule, listed_rules, rule};
 use super::{NetworkOffer, WireGuardPeer, replicas, rows};
 use crate::balancing::{self, Alias, ConnectClient, IngressInstance, Target, entries};
 use crate::documents::Document;
@@ -131,6 +131,8 @@ pub enum Entry {
     Rule(Rule),
     /// A network ACL that denies some traffic.
     Acl(Acl),
+    /// Subnets without a route to the Internet.
+    Isolation(Isolation),
     /// The ids of two VPCs whose tasks may reach each other.
     Peering(String, String),
     /// An instance, and the host ports of one of its tasks that only the cluster may connect to.
@@ -276,7 +278,9 @@ impl EndpointTable {
         let mut stale =
             BTreeSet::from_iter(are_addresses_changed.then_some(balancing::rows::TARGET));
         stale.extend(are_key_holders_stale.then_some(balancing::rows::CERTIFICATE));
-        stale.extend(is_switched.then_some(rows::SUBNET));
+        if is_switched {
+            stale.extend([rows::SUBNET, RouteTable::KIND]);
+        }
         self.follow_rows(before, after, stale);
     }
 
@@ -506,6 +510,9 @@ fn of_row(state: &State, row: &Row) -> Option<Entry> {
     match row.key.kind.as_str() {
         rows::RULE => rule(state, row.read()?).map(Entry::Rule),
         rows::SUBNET if state.is_migrated() => filters::acl(state, &row.read()?).map(Entry::Acl),
+        RouteTable::KIND if state.is_migrated() => {
+            Isolation::of(&row.read()?).map(Entry::Isolation)
+        }
         Peering::KIND => {
             let peering: Peering = row.read()?;
             Some(Entry::Peering(

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Instance, InstanceStatus, Service, ServiceStatus, State, Task, TaskDefinition};
 use crate::documents::{Document, Scheduling};
 use crate::ids::{ClusterName, InstanceId, ServiceKey};
-use crate::table::{RowKey, RowValue, Transaction};
+use crate::table::{Row, RowKey, RowValue, Transaction};
 
 /// Where a service, or the standalone tasks of a family, last wrote local data. The row outlives the service, so that a service
 /// which is created again finds its data.
@@ -80,21 +80,26 @@ impl State {
         self.usable(home, definition)
     }
 
-    /// Whether the instance has the local data of an active service that has no other machine to run on.
+    /// Whether the instance has the local data of an active service, or of a family whose standalone tasks return to it.
     #[must_use]
     pub fn is_data_home(&self, instance: &Instance) -> bool {
-        let mut services = self
-            .services_in(&instance.cluster)
-            .filter(|it| it.status == ServiceStatus::Active);
-        self.table().count(DataHome::KIND) > 0
-            && services.any(|service| {
-                let definition = service
-                    .primary()
-                    .and_then(|it| self.definition(&it.definition));
-                definition
-                    .and_then(|it| self.data_home_of_service(service, it))
-                    .is_some_and(|home| home.instance == instance.id)
-            })
+        let is_home_of = |service: &Service| {
+            let definition = service
+                .primary()
+                .and_then(|it| self.definition(&it.definition));
+            definition
+                .and_then(|it| self.data_home_of_service(service, it))
+                .is_some_and(|home| home.instance == instance.id)
+        };
+        let prefix = format!("{}/family/", instance.cluster);
+        let families = self.table().resources(DataHome::KIND, &prefix);
+        families
+            .filter_map(Row::read::<DataHome>)
+            .any(|home| home.instance == instance.id)
+            || self
+                .services_in(&instance.cluster)
+                .filter(|it| it.status == ServiceStatus::Active)
+                .any(is_home_of)
     }
 
     /// Removing an instance gives up its data.

@@ -9,6 +9,7 @@ use http::header::{
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, Version};
+use quorate_resources::CONSOLE_COOKIE_PREFIX;
 
 use super::frontend::{ForwardedFor, Frontend};
 use super::records::Redirect;
@@ -138,6 +139,9 @@ pub(super) fn prepare(
     tls: Option<Session>,
 ) {
     let headers = &mut head.headers;
+    if head.uri.path().starts_with("/console") {
+        remove_console_cookies(headers);
+    }
     // Keep `TE: trailers`, which gRPC servers require. Clients must list it in `Connection`, so it would be removed as hop-by-hop.
     let trailers = headers.remove(TE).filter(|value| value == "trailers");
     remove_hop_by_hop(headers);
@@ -193,6 +197,22 @@ pub(super) fn prepare(
         });
         names.iter().for_each(|name| drop(headers.remove(name)));
         headers.extend(names.iter().cloned().zip(values.into_iter().flatten()));
+    }
+}
+
+/// Browsers send a host's cookies to all its ports, so an application on a node's machine would get the console's session.
+fn remove_console_cookies(headers: &mut HeaderMap) {
+    let lines = headers.get_all(COOKIE).iter();
+    let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let (removed, kept): (Vec<_>, Vec<_>) = cookies
+        .map(<[u8]>::trim_ascii)
+        .partition(|cookie| cookie.starts_with(CONSOLE_COOKIE_PREFIX.as_bytes()));
+    if removed.is_empty() {
+        return;
+    }
+    match HeaderValue::from_bytes(&kept.join(&b"; "[..])) {
+        Ok(rest) if !rest.is_empty() => drop(headers.insert(COOKIE, rest)),
+        Ok(_) | Err(_) => drop(headers.remove(COOKIE)),
     }
 }
 
@@ -334,6 +354,20 @@ pub(super) fn location(
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn an_application_does_not_get_the_consoles_session() {
+        for (lines, expected) in [
+            (["a=1; quorate-12=secret", "b=2"], Some("a=1; b=2")),
+            (["quorate-12=secret", "quorate-sign-in=x"], None),
+        ] {
+            let mut headers =
+                HeaderMap::from_iter(lines.map(|line| (COOKIE, line.parse().unwrap())));
+            remove_console_cookies(&mut headers);
+            let left = Vec::from_iter(headers.values().map(|line| line.to_str().unwrap()));
+            assert_eq!(left, Vec::from_iter(expected));
+        }
+    }
 
     #[test]
     fn a_trace_keeps_its_root_and_fields_and_gets_this_hop() {

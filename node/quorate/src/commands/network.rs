@@ -97,6 +97,7 @@ async fn create(client: &Client, args: CreateArgs, output: Format) -> Result<(),
         let created = client.call_quorate("CreateNetworkResource", input).await?;
         let vpc = vpc.insert(created["vpcId"].as_str().unwrap_or_default().to_owned());
         let text = match created["cidrBlock"].as_str() {
+            _ if created["existed"] == true => format!("{id} exists already.\n"),
             Some(range) if *vpc == id => format!("Created {id} with the range {range}.\n"),
             Some(range) => format!("Created {id} in {vpc}, with the range {range}.\n"),
             None => format!(

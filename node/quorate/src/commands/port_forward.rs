@@ -93,13 +93,20 @@ impl Forwarder {
     async fn accept(self: Arc<Self>, listener: TcpListener, port: u16) -> Result<(), Failure> {
         let mut connections = JoinSet::new();
         loop {
-            let ((stream, _), this) = (listener.accept().await?, Arc::clone(&self));
-            while connections.try_join_next().is_some() {}
-            connections.spawn(async move {
-                if let Err(failure) = Box::pin(this.forward(stream, port)).await {
-                    warn(&format!("a connection to port {port} failed: {failure}"));
+            tokio::select! {
+                accepted = listener.accept() => {
+                    let (stream, _) = accepted?;
+                    let this = Arc::clone(&self);
+                    connections.spawn(async move { Box::pin(this.forward(stream, port)).await });
                 }
-            });
+                Some(ended) = connections.join_next() => {
+                    let Ok(Err(failure)) = ended else { continue };
+                    if failure.code == Exit::NotAuthorised as u8 {
+                        return Err(failure);
+                    }
+                    format!("a connection to port {port} failed: {failure}").lines().for_each(warn);
+                }
+            }
         }
     }
 

@@ -17,7 +17,7 @@ use super::{blocking, if_present};
 /// A network file system that hangs must not take all blocking threads.
 const CALLS_MAX: usize = 8;
 const CALL_LIMIT: Duration = Duration::from_secs(60);
-/// Keeps a new destination from being empty. An empty directory is taken for the mount point of a share that is not mounted.
+/// Tells a new destination from the mount point of a share that is not mounted.
 const MARKER: &str = ".quorate-destination";
 
 pub(super) struct Directory {
@@ -38,10 +38,10 @@ impl Directory {
     pub(super) async fn adopt(&self) -> io::Result<()> {
         self.call_unchecked(MARKER, |root, path| {
             check_permanent(root)?;
-            if is_empty(root)? {
-                write(root, path, &[])
-            } else {
+            if is_mounted(root)? {
                 Ok(())
+            } else {
+                write(root, path, &[])
             }
         })
         .await
@@ -54,9 +54,9 @@ impl Directory {
         work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         self.call_unchecked(path, |root, path| {
-            if is_empty(root)? {
+            if !is_mounted(root)? {
                 return Err(io::Error::other(
-                    "it is empty, so its share seems not to be mounted; mount the same share on every node, or set the destination again if the share is new",
+                    "it has no folder and no file .quorate-destination, so its share seems not to be mounted; mount the same share on every node, or set the destination again if the share is new",
                 ));
             }
             work(root, path)
@@ -97,8 +97,15 @@ impl Directory {
     }
 }
 
-fn is_empty(root: &Path) -> io::Result<bool> {
-    Ok(fs::read_dir(root)?.next().is_none())
+/// Whether the directory has the marker, or folders of backups. People put other files into mount points as reminders.
+fn is_mounted(root: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(root)? {
+        let entry = entry?;
+        if entry.file_name() == MARKER || entry.path().is_dir() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn check_permanent(root: &Path) -> io::Result<()> {
@@ -189,6 +196,7 @@ mod tests {
     #[tokio::test]
     async fn an_unmounted_share_gets_no_file() {
         let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("NOT_MOUNTED"), "").unwrap();
         let directory = Directory::new(root.path().to_owned());
         let store = || directory.call("a/b", |root, path| write(root, path, b"data"));
         assert!(
@@ -198,7 +206,7 @@ mod tests {
                 .to_string()
                 .contains("not to be mounted")
         );
-        assert!(is_empty(root.path()).unwrap());
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
         directory.adopt().await.unwrap();
         store().await.unwrap();
         assert_eq!(fs::read(root.path().join("a/b")).unwrap(), b"data");

@@ -10,7 +10,7 @@ use quorate_api::keychain::Keychain;
 use quorate_core::State;
 use quorate_core::documents::Protocol;
 use quorate_core::ids::InstanceId;
-use quorate_core::network::{Acl, Endpoint, EndpointTable, Entry, Host, Key, Rule};
+use quorate_core::network::{Acl, Endpoint, EndpointTable, Entry, Host, Isolation, Key, Rule};
 use quorate_core::state::HostPort;
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
@@ -212,6 +212,7 @@ fn encode(
         Entry::Zone(name) => Value::Zone(name),
         Entry::Rule(one) => Value::Rule(rule(one)),
         Entry::Acl(one) => Value::Acl(acl(one)),
+        Entry::Isolation(one) => Value::Isolation(isolation(one)),
         Entry::Peering(requester_vpc_id, accepter_vpc_id) => Value::Peering(wire::Peering {
             requester_vpc_id,
             accepter_vpc_id,
@@ -327,6 +328,13 @@ fn acl(acl: Acl) -> wire::Acl {
     wire::Acl {
         subnet_id: acl.subnet,
         entries: entries.collect(),
+    }
+}
+
+fn isolation(isolation: Isolation) -> wire::Isolation {
+    wire::Isolation {
+        subnet_ids: isolation.subnets,
+        routes: isolation.routes.into_iter().map(Into::into).collect(),
     }
 }
 

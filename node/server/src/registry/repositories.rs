@@ -174,6 +174,10 @@ impl VolumeRepositories for Repositories {
                 if access.phase != Phase::Pruning {
                     check_room(&registry.consensus.state(), data.len() as u64)
                         .map_err(Status::resource_exhausted)?;
+                    registry
+                        .store
+                        .check_room_for_backup(data.len() as u64)
+                        .await?;
                 }
                 let blob = registry.store.put(&digest, data).await?;
                 registry

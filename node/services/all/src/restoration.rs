@@ -5,7 +5,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::events::FleetEvent;
 use quorate_core::ids::InstanceId;
 use quorate_core::restoration::{Mode, Restoration};
-use quorate_core::state::InstanceStatus;
+use quorate_core::state::{InstanceStatus, StopCode};
 use quorate_core::{Command, Millis, State, StateVersion};
 use quorate_resources::Empty;
 use quorate_resources::sites::NetworkConfiguration;
@@ -43,6 +43,7 @@ pub fn first_commands(state: &State, mode: Mode, now: Millis) -> Vec<Command> {
     tokens::revoke_open(state, &mut changes);
     end_pending_runs(state, now, &mut changes);
     commands.push(changes.into_command());
+    commands.extend(stop_waiting_tasks(state));
 
     // Otherwise the drill's DNS and balancers would lead to the original's tasks.
     let inherited = state
@@ -124,6 +125,17 @@ fn end_pending_runs(state: &State, now: Millis, changes: &mut Changes) {
         );
         changes.put(&run);
     }
+}
+
+fn stop_waiting_tasks(state: &State) -> impl Iterator<Item = Command> {
+    let waiting = state
+        .waiting_tasks()
+        .filter(|it| it.stopped.is_none() && it.new.service_key().is_none());
+    waiting.map(|task| Command::StopTask {
+        task: task.new.id,
+        code: StopCode::TaskFailedToStart,
+        reason: format!("Not started: {REASON}, so the original cluster may have run this task"),
+    })
 }
 
 fn activate_instance(instance: InstanceId) -> Command {

@@ -114,6 +114,7 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
         check.command = with_arguments(&check.command, &arguments);
         check
     });
+    let labels = labels::labels(spec).into_iter();
     ContainerCreateBody {
         hostname: non_blank(&spec.hostname).filter(|_| !joins),
         user: non_blank(&spec.user),
@@ -134,24 +135,29 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
         open_stdin: Some(options.interactive),
         tty: Some(options.pseudo_terminal),
         exposed_ports: Some(ports.iter().map(Port::to_string).collect()),
-        labels: Some(labels::labels(spec)),
+        labels: Some(
+            labels
+                .map(|(name, value)| (name, with_argument(&value, &arguments)))
+                .collect(),
+        ),
         healthcheck: Some(health::extended(health_check.as_ref(), &options.extensions)),
         host_config: Some(host_config),
         ..Default::default()
     }
 }
 
-/// Replaces each word that refers to one of the secret `arguments` with the secret's value.
+/// The word itself, or the value of the secret among `arguments` to which the word refers.
+fn with_argument(word: &str, arguments: &[(String, String)]) -> String {
+    let secret = arguments
+        .iter()
+        .find(|(name, _)| argument_reference(name) == word);
+    secret.map_or(word, |(_, value)| value).to_owned()
+}
+
 fn with_arguments(words: &[String], arguments: &[(String, String)]) -> Vec<String> {
-    let value = |word: &String| {
-        arguments
-            .iter()
-            .find(|(name, _)| argument_reference(name) == *word)
-            .map(|(_, value)| value.clone())
-    };
     words
         .iter()
-        .map(|word| value(word).unwrap_or_else(|| word.clone()))
+        .map(|word| with_argument(word, arguments))
         .collect()
 }
 

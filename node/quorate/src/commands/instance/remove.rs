@@ -111,7 +111,7 @@ async fn remove(client: &Client, args: &RemoveArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses to remove an instance whose data a service would silently lose.
+/// Refuses to remove an instance whose data a service or a job would silently lose.
 async fn check_no_local_data(client: &Client, which: &InstancesArgs) -> Result<(), Failure> {
     let list: VolumeList = client
         .call_quorate("ListVolumes", json!({"cluster": which.cluster}))
@@ -119,8 +119,8 @@ async fn check_no_local_data(client: &Client, which: &InstancesArgs) -> Result<(
         .typed()?;
     let mut holders = list.instances_with_local_data.iter().map(|arn| short(arn));
     match holders.find(|holder| which.instances.iter().any(|it| short(it) == *holder)) {
-        Some(holder) => Err(Failure::new(Exit::Failed, format!("nothing was removed: a service has its data in a host path or a shared Docker volume of {holder}"))
-            .next("copy the data to the service's next machine, and add --force. Without the copy, the service starts there with an empty directory")),
+        Some(holder) => Err(Failure::new(Exit::Failed, format!("nothing was removed: a service or a job has its data in a host path or a shared Docker volume of {holder}"))
+            .next("copy the data to the machine that will run the task next, and add --force. Without the copy, the task starts there with an empty directory")),
         None => Ok(()),
     }
 }

@@ -72,11 +72,10 @@ impl Erased {
         data_dir: &Path,
         settings: Option<&Path>,
     ) -> Result<(), Failure> {
+        let own_file = unit.file_in(data_dir).canonicalize().ok();
         match settings {
-            Some(file)
-                if file.canonicalize().ok() == unit.file_in(data_dir).canonicalize().ok() =>
-            {
-                delete(file)?;
+            Some(file) if own_file.is_some() && file.canonicalize().ok() == own_file => {
+                delete(file)?
             }
             Some(file) => fs::write(file, EMPTY_SETTINGS).map_err(failed(file))?,
             None => {}
@@ -109,10 +108,7 @@ fn delete_named(directory: &Path, names: &str) -> Result<(), Failure> {
     for entry in entries {
         let path = entry.map_err(failed(directory))?.path();
         let found = path.file_name().unwrap_or_default().to_string_lossy();
-        if names
-            .split(' ')
-            .any(|name| is_form_of(found.trim_start_matches('.'), name))
-        {
+        if names.split(' ').any(|name| is_form_of(&found, name)) {
             delete(&path)?;
         }
     }
@@ -122,9 +118,9 @@ fn delete_named(directory: &Path, names: &str) -> Result<(), Failure> {
 /// Whether `found` is the name itself, or a rotated, temporary or set-aside form of it.
 fn is_form_of(found: &str, name: &str) -> bool {
     let has_forms = name.contains('.') || name == "consensus";
-    found
-        .strip_prefix(name)
-        .is_some_and(|rest| rest.is_empty() || has_forms && rest.starts_with('.'))
+    // A temporary file is hidden.
+    let rest = found.strip_prefix('.').unwrap_or(found).strip_prefix(name);
+    found == name || has_forms && rest.is_some_and(|rest| rest.starts_with('.'))
 }
 
 fn delete(path: &Path) -> Result<(), Failure> {
@@ -141,5 +137,24 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> Failure {
         Failure::new(Exit::DataDir, format!("cannot delete {}", path.display()))
             .because(error)
             .next("fix the cause, and run as root: quorate leave --erase-only")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_quorates_own_names_are_erased() {
+        for (found, name, is_own) in [
+            ("logs", "logs", true),
+            (".logs", "logs", false),
+            ("logs.old", "logs", false),
+            ("audit.log.1", "audit.log", true),
+            (".secret.key.tmp", "secret.key", true),
+            (".secret.key", "secret.key", false),
+        ] {
+            assert_eq!(is_form_of(found, name), is_own, "{found}");
+        }
     }
 }

@@ -5,6 +5,7 @@ use http::header::{COOKIE, HeaderValue, SET_COOKIE};
 use http::request::Parts;
 use quorate_api::admin::console::{Purpose, Token};
 use quorate_console::{ApiCall, ApiError, Params, ROOT, sign_in_page_with};
+use quorate_resources::CONSOLE_COOKIE_PREFIX;
 use serde_json::json;
 
 use super::response::{self, Response, redirect};
@@ -115,7 +116,10 @@ impl Console {
 
     /// The session cookie's name. It differs between deployments, because browsers share cookies between the ports of a host.
     fn cookie_name(&self) -> String {
-        format!("quorate-{}", self.gateway.keychain().fingerprint())
+        format!(
+            "{CONSOLE_COOKIE_PREFIX}{}",
+            self.gateway.keychain().fingerprint()
+        )
     }
 
     pub(super) fn set_cookie(

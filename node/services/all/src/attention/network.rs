@@ -8,7 +8,7 @@ use quorate_core::balancing::{INGRESS_ATTRIBUTE, INGRESS_DENIED_ATTRIBUTE, INGRE
 use quorate_core::network::ADDRESS_ATTRIBUTE;
 use quorate_core::state::Instance;
 use quorate_resources::Resource as _;
-use quorate_resources::ec2::{NetworkAcl, Peering, SecurityGroup, UPGRADE_TAG};
+use quorate_resources::ec2::{NetworkAcl, Peering, RouteTable, SecurityGroup, UPGRADE_TAG};
 use quorate_resources::sites::{
     BOUNDARIES_CAPABILITY, ENDPOINT_ATTRIBUTE, NO_ENDPOINT, UNFILTERED_ATTRIBUTE, is_public,
 };
@@ -131,9 +131,14 @@ fn kept_ingress(instance: &Instance) -> Option<Condition> {
 
 /// Lists the resources with which an upgrade has kept connections open.
 pub(super) fn hints(state: &State) -> Vec<String> {
-    let kept = [SecurityGroup::KIND, NetworkAcl::KIND, Peering::KIND]
-        .into_iter()
-        .flat_map(|kind| state.table().resources(kind, ""));
+    let kept = [
+        SecurityGroup::KIND,
+        NetworkAcl::KIND,
+        Peering::KIND,
+        RouteTable::KIND,
+    ]
+    .into_iter()
+    .flat_map(|kind| state.table().resources(kind, ""));
     let ids = Vec::from_iter(
         kept.filter(|row| row.value.tags.iter().any(|tag| tag.key == UPGRADE_TAG))
             .map(|row| row.key.id.as_str()),
@@ -147,7 +152,7 @@ pub(super) fn hints(state: &State) -> Vec<String> {
         String::new()
     };
     vec![format!(
-        "The upgrade kept connections inside the cluster open with {}{more}. Narrow or delete each of them, and remove its tag {UPGRADE_TAG}. \
+        "The upgrade kept existing connections open with {}{more}. Narrow or delete each of them, and remove its tag {UPGRADE_TAG}. \
          To list them, run: aws ec2 describe-tags --filters Name=key,Values={UPGRADE_TAG}",
         ids[..ids.len().min(IDS_SHOWN)].join(", ")
     )]

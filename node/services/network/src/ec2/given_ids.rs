@@ -30,6 +30,7 @@ pub struct Created {
     id: String,
     vpc_id: String,
     cidr_block: Option<Ipv4Net>,
+    existed: bool,
 }
 
 /// Handles CreateNetworkResource. A new security group admits nothing, as in EC2.
@@ -51,32 +52,25 @@ pub fn create(
             "The range {wrong} must have a prefix length between 16 and 28."
         )));
     }
-    let is_valid = |suffix: &str| {
-        (1..=SUFFIX_MAX_CHARS).contains(&suffix.len())
-            && suffix
-                .bytes()
-                .all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'z'))
-    };
-    let prefix = id
-        .split_once('-')
-        .filter(|(_, suffix)| is_valid(suffix))
-        .map(|(prefix, _)| prefix);
-    let (vpc_id, cidr_block) = match (prefix, &vpc_id, cidr) {
+    if let Some(existing) = existing(cx, &id) {
+        return existing.if_matching(vpc_id.as_deref(), cidr);
+    }
+    let (vpc_id, cidr_block) = match (prefix(&id), &vpc_id, cidr) {
         (Some("vpc"), None, _) => {
-            check_new(cx, &VPC, &id)?;
+            VPC.check_quota(cx)?;
             let cidr = cidr.map_or_else(|| parse_cidr("cidrBlock", DEFAULT_VPC_RANGE), Ok)?;
             vpcs::put_with_defaults(cx, &new_vpc(cx, &id, cidr), changes);
             (id.clone(), Some(cidr))
         }
         (Some("subnet"), ..) => {
-            check_new(cx, &SUBNET, &id)?;
+            SUBNET.check_quota(cx)?;
             let vpc = parent(cx, vpc_id.as_deref(), changes)?;
             let cidr = subnet_range(cx, &vpc, cidr)?;
             changes.put(&new_subnet(cx, &id, &vpc, cidr));
             (vpc.key.id, Some(cidr))
         }
         (Some("sg"), _, None) => {
-            check_new(cx, &GROUP, &id)?;
+            GROUP.check_quota(cx)?;
             let vpc = parent(cx, vpc_id.as_deref(), changes)?;
             groups::put_new(cx, &new_group(&id, &vpc), changes);
             changes.delete_key(RowKey::new(DELETED_GROUP, &id));
@@ -102,20 +96,50 @@ pub fn create(
         id,
         vpc_id,
         cidr_block,
+        existed: false,
     })
 }
 
-fn check_new<T: quorate_resources::Resource>(
-    cx: &Context<'_>,
-    kind: &Ec2Type<T>,
-    id: &str,
-) -> Result<(), Exception> {
-    if cx.state.table().get(&RowKey::new(T::KIND, id)).is_some() {
-        return Err(Exception::invalid_parameter(format!(
-            "{id} exists already."
-        )));
+/// The part of a well-formed id that says what it names.
+fn prefix(id: &str) -> Option<&str> {
+    let (prefix, suffix) = id.split_once('-')?;
+    let is_valid = (1..=SUFFIX_MAX_CHARS).contains(&suffix.len())
+        && suffix
+            .bytes()
+            .all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'z'));
+    is_valid.then_some(prefix)
+}
+
+fn existing(cx: &Context<'_>, id: &str) -> Option<Created> {
+    let table = cx.state.table();
+    let (vpc_id, cidr_block) = match id.split_once('-')?.0 {
+        "vpc" => table
+            .read::<Vpc>(id)
+            .map(|it| (it.vpc_id, Some(it.cidr_block))),
+        "subnet" => table
+            .read::<Subnet>(id)
+            .map(|it| (it.vpc_id, Some(it.cidr_block))),
+        _ => table.read::<SecurityGroup>(id).map(|it| (it.vpc_id, None)),
+    }?;
+    Some(Created {
+        id: id.to_owned(),
+        vpc_id,
+        cidr_block,
+        existed: true,
+    })
+}
+
+impl Created {
+    /// A repeated request succeeds, so that a command which failed at its third id can be run again.
+    fn if_matching(self, vpc_id: Option<&str>, cidr: Option<Ipv4Net>) -> Result<Self, Exception> {
+        if vpc_id.is_some_and(|id| id != self.vpc_id) || cidr.is_some() && cidr != self.cidr_block {
+            return Err(Exception::invalid_parameter(format!(
+                "{} exists already, in another VPC or with another range.",
+                self.id
+            )));
+        }
+        Ok(self)
     }
-    kind.check_quota(cx)
 }
 
 /// The named VPC, or else the default VPC. Writing it serializes concurrent calls, so that two subnets cannot overlap.

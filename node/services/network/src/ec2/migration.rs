@@ -1,4 +1,4 @@
-//! Keeps the connections of a cluster of release 0.3, which accepted unknown ids and neither separated VPCs nor applied ACLs.
+//! Keeps the connections of a cluster of release 0.3, which accepted unknown ids and neither separated VPCs nor applied ACLs and routes.
 //!
 //! Each step writes ordinary resources with the tag [`UPGRADE_TAG`]. None of them admits anything from outside the cluster.
 
@@ -10,8 +10,8 @@ use quorate_core::documents::Tag;
 use quorate_core::network::{NetworkRequest, filters, rows};
 use quorate_core::table::RowKey;
 use quorate_resources::ec2::{
-    AclEntry, COMPOSE_NETWORK_TAG, DEFAULT_GROUP, NetworkAcl, Peer, Peering, SecurityGroup, Subnet,
-    UPGRADE_TAG, Vpc,
+    AclEntry, COMPOSE_NETWORK_TAG, DEFAULT_GROUP, Destination, NetworkAcl, Peer, Peering,
+    RouteTable, RouteTarget, SecurityGroup, Subnet, UPGRADE_TAG, Vpc,
 };
 use quorate_resources::elbv2::{LoadBalancer, Scheme};
 use quorate_services_base::context::Context;
@@ -19,7 +19,7 @@ use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::derived_id;
 
 use super::resource::{GROUP, PEERING, RULE};
-use super::{given_ids, groups, peering, rules, vpcs};
+use super::{given_ids, groups, peering, routes, rules, vpcs};
 
 /// The range of the VPC for unknown subnets.
 const COPIED_RANGE: Ipv4Net = Ipv4Net::new_assert(std::net::Ipv4Addr::new(10, 253, 0, 0), 16);
@@ -31,7 +31,13 @@ const PEERINGS_AT_ONCE: usize = 500;
 pub fn next_changes(cx: &Context<'_>, used: &BTreeSet<NetworkRequest>) -> Changes {
     let mut changes = Changes::default();
     // Each step reads what the earlier steps have written, and each call writes at most one new id.
-    let steps = [create_subnet, create_group, open_acls, create_peerings];
+    let steps = [
+        create_subnet,
+        create_group,
+        open_acls,
+        add_default_routes,
+        create_peerings,
+    ];
     for step in steps {
         step(cx, used, &mut changes);
         if !changes.is_empty() {
@@ -225,6 +231,26 @@ fn allow_first(entries: &mut Vec<AclEntry>, egress: bool, range: Ipv4Net) {
         icmp_type_code: None,
     });
     entries.sort_by_key(|entry| (!entry.egress, entry.rule_number));
+}
+
+/// Adds a default route to each table that would cut tasks off from the Internet. Release 0.3 needed no NAT gateway, so a missing
+/// route does not show that its owner wants the isolation.
+fn add_default_routes(cx: &Context<'_>, used: &BTreeSet<NetworkRequest>, changes: &mut Changes) {
+    let subnets = used.iter().flat_map(|request| &request.subnets);
+    let tables =
+        subnets.filter_map(|id| filters::isolating_table(cx.state, &rows::subnet(cx.state, id)?));
+    let ids = BTreeSet::from_iter(tables.map(|table| table.route_table_id));
+    for mut table in ids
+        .iter()
+        .filter_map(|id| Record::<RouteTable>::get(cx.state, id))
+    {
+        table.data.routes.push(routes::new_route(
+            Destination::DestinationCidrBlock(Ipv4Net::default()),
+            RouteTarget::TransitGatewayId(derived_id("tgw", UPGRADE_TAG)),
+            "CreateRoute",
+        ));
+        changes.put(&tagged(table));
+    }
 }
 
 /// Peers each pair of VPCs of which one admits the tasks of the other.

@@ -1,4 +1,4 @@
-//! Route tables. They are only stored, and do not affect routing.
+//! Route tables. They choose no path, and only decide which public addresses the tasks of their subnets may reach.
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
@@ -23,7 +23,7 @@ const LOCAL: &str = "local";
 
 type Table = Record<RouteTable>;
 
-fn new_route(destination: Destination, target: RouteTarget, origin: &str) -> Route {
+pub(super) fn new_route(destination: Destination, target: RouteTarget, origin: &str) -> Route {
     Route {
         destination,
         target,
