@@ -274,6 +274,10 @@ pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine)
         .get_log_state()
         .await
         .map_err(|error| StartError::Raft(error.into()))?;
+    if let Some(snapshot) = machine.last() {
+        let caught_up = log.catch_up_with(snapshot).await;
+        caught_up.map_err(|error| StartError::Raft(error.into()))?;
+    }
     let index = |id: LogId| id.index();
     match (
         log_state.last_purged_log_id.map(index),

@@ -179,6 +179,19 @@ impl LogStore {
         self.write(Op::Flush).await
     }
 
+    /// Drops a log that ends before the snapshot. A crash leaves such a log if it comes between a snapshot's installation and the
+    /// purge. openraft 0.10.2 keeps that log if its last entry has a later term than the snapshot, and then appends after a hole.
+    ///
+    /// # Errors
+    /// If the store has stopped.
+    pub(crate) async fn catch_up_with(&mut self, snapshot: LogId) -> io::Result<()> {
+        let last = self.shared.view.lock().last();
+        if last.is_some_and(|last| last.index < snapshot.index && last > snapshot) {
+            self.purge(snapshot).await?;
+        }
+        Ok(())
+    }
+
     /// Reads a value from the catalogue, a small key-value map that is local to this node.
     pub(crate) fn catalogue_get(&self, name: &str) -> Option<Bytes> {
         self.shared.view.lock().catalogue.get(name).cloned()

@@ -155,13 +155,18 @@ impl Writer {
     /// Commits the group to the log, then updates the guard file.
     fn write(&mut self, group: &mut Group) -> Result<(), StoreError> {
         self.take_committed(group);
-        let lowers = |from: u64| {
-            self.guard
-                .record()
-                .high_water
-                .is_some_and(|mark| mark.index >= from)
-        };
-        if group.batch.truncate_from.is_some_and(lowers) {
+        let is_lowered = self.guard.record().high_water.is_some_and(|mark| {
+            let is_truncated = group
+                .batch
+                .truncate_from
+                .is_some_and(|from| mark.index >= from);
+            // A snapshot can replace a shorter tail of a later term.
+            let is_replaced = group
+                .last
+                .is_some_and(|last| from_log_id(last).term < mark.term);
+            is_truncated || is_replaced
+        });
+        if is_lowered {
             self.guard.update(|record| record.high_water = None)?;
         }
         if group.batch != Batch::default() {

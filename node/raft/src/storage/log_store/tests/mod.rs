@@ -15,6 +15,7 @@ mod power;
 mod reads;
 mod refused_starts;
 mod rig;
+mod short_tail;
 mod suite;
 mod worker;
 
