@@ -108,6 +108,7 @@ impl Reader {
         files: Item,
         written: Item,
     ) -> Result<BTreeMap<String, Option<String>>> {
+        let written_bytes = super::budget::size(&written.value, 0);
         let written = written
             .entries()?
             .into_iter()
@@ -123,9 +124,10 @@ impl Reader {
             }
             if file.take("required").is_not_false()? || path.exists() {
                 let (text, mut scope) = (
-                    read_text(&path).map_err(|why| file.error(why))?,
-                    self.variables.clone(),
+                    read_text(&path, &self.variables.budget).map_err(|why| file.error(why))?,
+                    self.variables.scope()?,
                 );
+                scope.budget.scan(written_bytes)?;
                 for (name, value) in written
                     .iter()
                     .filter_map(|(name, value)| Some((name, value.as_ref()?)))
@@ -136,15 +138,7 @@ impl Reader {
                         .or_insert_with(|| value.clone());
                 }
                 if is_raw {
-                    all.extend(
-                        text.lines()
-                            .map(str::trim_start)
-                            .filter(|it| !it.is_empty() && !it.starts_with('#'))
-                            .filter_map(|line| match line.split_once('=') {
-                                Some((name, value)) => Some((name.to_owned(), value.to_owned())),
-                                None => Some((line.to_owned(), scope.pass_through(line)?)),
-                            }),
-                    );
+                    all.extend(scope.parse_raw(&text)?);
                 } else {
                     all = scope
                         .parse_after(all, &text)

@@ -14,6 +14,7 @@
 )]
 
 mod binds;
+mod budget;
 mod build;
 mod colocation;
 mod container;
@@ -339,8 +340,7 @@ impl Sources {
         );
         load::add_env_files(&mut variables, &given.env_files, &directory)?;
         for file in &files {
-            documents.extend(load::documents(file)?);
-            variables.files.insert(file.clone());
+            documents.extend(load::documents(file, &mut variables)?);
         }
         let chosen = choose_name(given.name, &documents, &directory, &mut variables)?;
         let Project {
@@ -374,14 +374,13 @@ impl Sources {
     /// Merges the files, and returns the document without the sections that the reader has taken.
     fn reader(&self) -> Result<(Reader, Item)> {
         let mut variables = self.variables.clone();
+        variables.budget = variables.budget.fork();
         let mut root = Item {
             path: String::new(),
-            value: load::Loader::new(&self.directory).merged(
-                self.documents.clone(),
-                Path::new(""),
-                &mut variables,
-                0,
-            )?,
+            value: load::Loader {
+                directory: &self.directory,
+            }
+            .merged(self.documents.clone(), Path::new(""), &mut variables, 0)?,
         };
         let project = Project {
             name: self.name.clone(),
@@ -439,7 +438,7 @@ impl Sources {
             .collect::<Result<_>>()?;
         let mut project = reader.project;
         project.services = order::in_order(services, &reader.relations, &mut project.notes)?;
-        private_values::move_to_secrets(&mut project, &reader.variables.substituted);
+        private_values::move_to_secrets(&mut project, &reader.variables)?;
         domains::add(&mut project, &reader.sites, options)?;
         colocation::add_volume(&project.name, &mut project.services);
         ["version", "name"]
@@ -506,10 +505,13 @@ impl Sources {
 
 impl Reader {
     fn declared(&self, section: &'static str, name: &str, user: &Item) -> Result<Item> {
-        self.declared
+        let item = self
+            .declared
             .get(&(section, name.to_owned()))
-            .cloned()
-            .ok_or_else(|| user.error(format!("{name} is not in the top-level `{section}`")))
+            .ok_or_else(|| user.error(format!("{name} is not in the top-level `{section}`")))?;
+        let bytes = budget::size(&item.value, item.path.len());
+        self.variables.budget.keep(bytes)?;
+        Ok(item.clone())
     }
 
     fn local_path(&self, path: &str) -> PathBuf {

@@ -4,37 +4,36 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::budget::{Budget, ITEM_BYTES, size};
 use super::domains::check_keys;
 use super::item::{Item, Result};
 use super::merge::{clean, is_url, mapping, merge, normalize, rebase, remove};
 use super::variables::Variables;
-use super::yaml::{self, Document, EXPANDED_BYTES_MAX};
+use super::yaml::{self, Document};
 use super::{local_path, text_file};
 
 /// The maximum depth of `include` and `extends`. This limit also stops cycles.
 const NESTING_MAX: usize = 16;
-/// The limit on what `include` and `extends` read. A file counts each time, so that files which include each other many times
-/// cannot multiply the work.
-const READ_BYTES_MAX: u64 = 32 << 20;
-/// The least that one file counts for.
-const FILE_BYTES_MIN: u64 = 16 << 10;
+/// The keys of a service whose items each count for [`ITEM_BYTES`].
+const ITEM_LISTS: [&str; 5] = ["volumes", "tmpfs", "secrets", "configs", "ports"];
 const SECTIONS: [&str; 5] = ["services", "volumes", "networks", "secrets", "configs"];
 
 pub(super) struct Loader<'a> {
     /// The project directory.
-    directory: &'a Path,
-    /// The total size so far, after expanding variables, `include` and `extends`.
-    bytes: usize,
-    read_bytes: u64,
+    pub(super) directory: &'a Path,
 }
 
-pub(super) fn read_text(path: &Path) -> Result<String> {
-    text_file::text(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+pub(super) fn read_text(path: &Path, budget: &Budget) -> Result<String> {
+    let text = text_file::text(path)
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    budget.keep(text.len().max(ITEM_BYTES))?;
+    Ok(text)
 }
 
-pub(super) fn documents(path: &Path) -> Result<Vec<Document>> {
-    let all = yaml::parse(&read_text(path)?)
-        .map_err(|error| format!("{} is not YAML: {error}", path.display()))?;
+pub(super) fn documents(path: &Path, variables: &mut Variables) -> Result<Vec<Document>> {
+    variables.files.insert(path.to_owned());
+    let all = yaml::parse(&read_text(path, &variables.budget)?, &variables.budget)
+        .map_err(|error| format!("cannot read {} as YAML: {error}", path.display()))?;
     all.iter()
         .all(|it| it.value.is_object())
         .then_some(all)
@@ -60,8 +59,9 @@ pub(super) fn add_env_files(
         &Some(directory.join(".env")).filter(|it| !is_disabled && files.is_empty() && it.is_file()),
     ) {
         variables.files.insert(file.clone());
+        let text = read_text(file, &variables.budget)?;
         let values = variables
-            .parse_file(&read_text(file)?)
+            .parse_file(&text)
             .map_err(|error| format!("{}: {error}", file.display()))?;
         variables
             .values
@@ -70,73 +70,28 @@ pub(super) fn add_env_files(
     Ok(())
 }
 
-impl<'a> Loader<'a> {
-    pub(super) fn new(directory: &'a Path) -> Self {
-        Self {
-            directory,
-            bytes: 0,
-            read_bytes: 0,
+fn substitute(value: &mut Value, path: &str, variables: &mut Variables) -> Result<()> {
+    match value {
+        Value::String(text) => {
+            *text = variables
+                .substitute(text)
+                .map_err(|error| format!("{}: {error}", path.trim_start_matches('.')))?;
+            Ok(())
         }
+        Value::Array(items) => items
+            .iter_mut()
+            .try_for_each(|item| substitute(item, path, variables)),
+        Value::Object(members) => members
+            .iter_mut()
+            .try_for_each(|(key, member)| substitute(member, &format!("{path}.{key}"), variables)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => Ok(()),
     }
+}
 
-    fn count_file(&mut self, path: &Path) -> Result<()> {
-        let bytes = path.metadata().map_or(0, |it| it.len().max(FILE_BYTES_MIN));
-        self.read_bytes = self.read_bytes.saturating_add(bytes);
-        if self.read_bytes > READ_BYTES_MAX {
-            return Err(format!(
-                "include and extends read more than {} files or {} MiB; include each file only once",
-                READ_BYTES_MAX / FILE_BYTES_MIN,
-                READ_BYTES_MAX >> 20
-            ));
-        }
-        Ok(())
-    }
-
-    fn read(&mut self, path: &Path, variables: &mut Variables) -> Result<Vec<Document>> {
-        self.count_file(path)?;
-        variables.files.insert(path.to_owned());
-        documents(path)
-    }
-
-    fn count(&mut self, bytes: usize) -> Result<()> {
-        self.bytes += bytes + 1;
-        (self.bytes <= EXPANDED_BYTES_MAX)
-            .then_some(())
-            .ok_or_else(|| {
-                format!(
-                    "the files expand to more than {} MiB",
-                    EXPANDED_BYTES_MAX >> 20
-                )
-            })
-    }
-
-    fn substitute(
-        &mut self,
-        value: &mut Value,
-        path: &str,
-        variables: &mut Variables,
-    ) -> Result<()> {
-        match value {
-            Value::String(text) => {
-                *text = variables
-                    .substitute(text)
-                    .map_err(|error| format!("{}: {error}", path.trim_start_matches('.')))?;
-            }
-            Value::Array(items) => items
-                .iter_mut()
-                .try_for_each(|item| self.substitute(item, path, variables))?,
-            Value::Object(members) => members.iter_mut().try_for_each(|(key, member)| {
-                self.count(key.len())?;
-                self.substitute(member, &format!("{path}.{key}"), variables)
-            })?,
-            _ => {}
-        }
-        self.count(value.as_str().map_or(0, str::len))
-    }
-
+impl Loader<'_> {
     /// Merges the documents in order. `base` is the directory from which their relative paths start, relative to the project directory.
     pub(super) fn merged(
-        &mut self,
+        &self,
         documents: Vec<Document>,
         base: &Path,
         variables: &mut Variables,
@@ -144,7 +99,7 @@ impl<'a> Loader<'a> {
     ) -> Result<Value> {
         let mut all = json!({});
         for mut document in documents {
-            self.substitute(&mut document.value, "", variables)?;
+            substitute(&mut document.value, "", variables)?;
             let mut root = Item {
                 path: String::new(),
                 value: document.value.clone(),
@@ -160,6 +115,7 @@ impl<'a> Loader<'a> {
                         return Err(format!("include: two files define the service {name}"));
                     }
                 }
+                variables.budget.scan(size(&all, 0))?;
                 merge(&mut all, other, "");
             }
             for section in SECTIONS {
@@ -182,13 +138,14 @@ impl<'a> Loader<'a> {
                 .replaced
                 .iter()
                 .for_each(|path| remove(&mut all, path));
+            variables.budget.scan(size(&all, 0))?;
             merge(&mut all, root.value, "");
         }
         Ok(all)
     }
 
     fn included(
-        &mut self,
+        &self,
         mut item: Item,
         base: &Path,
         outer: &mut Variables,
@@ -212,23 +169,14 @@ impl<'a> Loader<'a> {
                     .map_or_else(|| Path::new(first).with_file_name(""), PathBuf::from),
             ),
         );
-        let (mut variables, mut all) = (outer.clone(), Vec::new());
+        let (mut variables, mut all) = (outer.scope()?, Vec::new());
         let directory = self.directory.join(base);
         let locate = |path: &String| local_path(&directory, outer, path);
         let own_directory = self.directory.join(&own_base);
         let env_files = Vec::from_iter(item.take("env_file").texts()?.iter().map(locate));
-        for file in env_files.iter().chain([&own_directory.join(".env")]) {
-            self.count_file(file)?;
-        }
         add_env_files(&mut variables, &env_files, &own_directory)?;
-        // Each include has its own copy of the variables.
-        self.read_bytes += variables
-            .values
-            .iter()
-            .map(|(name, value)| (name.len() + value.len()) as u64)
-            .sum::<u64>();
         for path in &paths {
-            all.extend(self.read(&locate(path), &mut variables)?);
+            all.extend(documents(&locate(path), &mut variables)?);
         }
         let value = self.merged(all, &own_base, &mut variables, depth)?;
         outer.keep_records_of(variables);
@@ -236,7 +184,7 @@ impl<'a> Loader<'a> {
     }
 
     fn service(
-        &mut self,
+        &self,
         (document, name): (&Document, &str),
         base: &Path,
         variables: &mut Variables,
@@ -245,7 +193,11 @@ impl<'a> Loader<'a> {
         let found = document.value["services"]
             .get(name)
             .ok_or_else(|| format!("there is no service {name}"))?;
-        self.count(found.to_string().len())?;
+        let lists = ITEM_LISTS.iter().filter_map(|key| found[key].as_array());
+        let items: usize = lists.map(Vec::len).sum();
+        variables
+            .budget
+            .keep(size(found, name.len()) + items * ITEM_BYTES)?;
         let mut item = Item {
             path: format!("services.{name}"),
             value: found.clone(),
@@ -272,11 +224,10 @@ impl<'a> Loader<'a> {
         let mut all = match file.map(|it| base.join(it)) {
             None => self.service((document, &other), base, variables, depth + 1),
             Some(file) => {
-                let mut document = self
-                    .read(&self.directory.join(&file), variables)?
+                let mut document = documents(&self.directory.join(&file), variables)?
                     .pop()
                     .ok_or_else(|| extends.error("the file is empty"))?;
-                self.substitute(&mut document.value, "", variables)?;
+                substitute(&mut document.value, "", variables)?;
                 self.service(
                     (&document, &other),
                     &clean(&file.with_file_name("")),

@@ -159,18 +159,17 @@ pub(super) fn normalize(service: Item, base: &Path, variables: &mut Variables) -
 
 /// Turns assignments into a mapping. A name without a value takes the value of the variable with that name.
 fn resolve_assignments(item: Item, variables: &mut Variables) -> Result<Value> {
-    Ok(item
-        .entries()?
+    item.entries()?
         .into_iter()
         .map(|(name, it)| {
             let value = if it.value.is_null() {
-                json!(variables.pass_through(&name))
+                json!(variables.pass_through(&name)?)
             } else {
                 it.value
             };
-            (name, value)
+            Ok((name, value))
         })
-        .collect())
+        .collect()
 }
 
 pub(super) fn remove(value: &mut Value, path: &[String]) {

@@ -133,6 +133,9 @@ impl Reader {
                 "the task network is used instead, which other machines of the LAN cannot reach",
             );
         }
+        if !address.value.is_null() {
+            self.variables.budget.scan(self.text.len())?;
+        }
         match address.text()? {
             Some(text) if self.text.matches(&text).count() > 1 => {
                 let why = "a task has no fixed address, but the file refers to this address elsewhere; use the service's name there";

@@ -104,6 +104,8 @@ impl Reader {
         Ok((
             outer
                 .zip(targets)
+                // One port above the limit is enough to refuse the range.
+                .take(PORTS_MAX + 1)
                 .map(|(published, target)| Port {
                     address,
                     published,

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 use super::Project;
 use super::files::VALUE_MAX_BYTES;
+use super::item::Result;
+use super::variables::Variables;
 
 /// A shorter value, such as `1` or `yes`, is too common to be recognized inside another text.
 const SEARCHED_MIN_BYTES: usize = 4;
@@ -20,10 +22,13 @@ const WORDS: [(&str, &str); 3] = [
     ("/healthCheck/command", "HEALTH"),
 ];
 
-/// `substituted` has the values of the variables that the files used.
-pub(super) fn move_to_secrets(project: &mut Project, substituted: &BTreeSet<String>) {
-    let prefix = project.secret_prefix();
+pub(super) fn move_to_secrets(project: &mut Project, variables: &Variables) -> Result<()> {
+    let (prefix, substituted) = (project.secret_prefix(), &variables.substituted);
     for service in &mut project.services {
+        // Each text is searched for each value.
+        variables
+            .budget
+            .scan(service.definition.to_string().len() * substituted.len())?;
         for container in service.definition["containerDefinitions"]
             .as_array_mut()
             .into_iter()
@@ -70,6 +75,7 @@ pub(super) fn move_to_secrets(project: &mut Project, substituted: &BTreeSet<Stri
             }
         }
     }
+    Ok(())
 }
 
 fn contains_any(text: &str, values: &BTreeSet<String>) -> bool {
@@ -166,8 +172,11 @@ fn take_private(
     taken
 }
 
-/// Whether Quorate or Traefik reads the label from the task definition. Traefik's middlewares hold passwords.
+/// Whether Quorate or Traefik reads the label from the task definition. Traefik's credentials are hidden anyway.
 fn is_read_through_api(label: &str) -> bool {
-    label.starts_with("quorate.")
-        || label.starts_with("traefik.") && !label.contains(".middlewares.")
+    let label = label.to_lowercase();
+    let has_credentials = [".basicauth.", ".digestauth.", ".customrequestheaders."]
+        .iter()
+        .any(|part| label.contains(part));
+    label.starts_with("quorate.") || label.starts_with("traefik.") && !has_credentials
 }

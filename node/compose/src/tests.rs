@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::*;
 
-fn project(text: &str, files: &[(&str, &str)]) -> Result<Project> {
+pub(super) fn project(text: &str, files: &[(&str, &str)]) -> Result<Project> {
     let directory = tempfile::tempdir().unwrap();
     for (name, content) in files.iter().chain(&[("compose.yaml", text)]) {
         let path = directory.path().join(name);

@@ -5,9 +5,13 @@ use std::path::PathBuf;
 
 use quorate_responses::project::Variable;
 
+use super::budget::{Budget, VALUE_BYTES};
+
 /// The size limit for one value after substitution. It also bounds the growth of variables that refer to each other.
 const VALUE_MAX_BYTES: usize = 65_536;
 const NESTING_MAX: usize = 16;
+/// What an assignment in an env file counts for, in addition to its text. It becomes a secret and a reference to that secret.
+const ASSIGNMENT_BYTES: usize = 256;
 
 #[derive(Clone, Default)]
 pub(super) struct Variables {
@@ -20,6 +24,11 @@ pub(super) struct Variables {
     pub(super) substituted: BTreeSet<String>,
     /// The Compose files and env files that were read.
     pub(super) files: BTreeSet<PathBuf>,
+    pub(super) budget: Budget,
+}
+
+fn size<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
+    texts.map(|text| VALUE_BYTES + text.len()).sum()
 }
 
 fn name_length(text: &str) -> usize {
@@ -32,7 +41,23 @@ fn name_length(text: &str) -> usize {
 }
 
 impl Variables {
-    /// Takes over what a clone of these variables has recorded.
+    /// A copy for one file, which may add values of its own.
+    pub(super) fn scope(&self) -> Result<Self, String> {
+        let names = self
+            .values
+            .keys()
+            .chain(self.used.keys())
+            .chain(&self.unset);
+        let texts = names.chain(self.values.values()).chain(&self.substituted);
+        let paths = self
+            .files
+            .iter()
+            .map(|it| VALUE_BYTES + it.as_os_str().len());
+        self.budget.scan(size(texts) + paths.sum::<usize>())?;
+        Ok(self.clone())
+    }
+
+    /// Takes over what a scope of these variables has recorded.
     pub(super) fn keep_records_of(&mut self, scope: Self) {
         self.unset = scope.unset;
         self.used = scope.used;
@@ -40,7 +65,8 @@ impl Variables {
         self.files = scope.files;
     }
 
-    fn record(&mut self, name: &str, result: &str) {
+    fn record(&mut self, name: &str, result: &str) -> Result<(), String> {
+        self.budget.keep(size(self.values.get(name).into_iter()))?;
         let state = match self.values.get(name) {
             Some(value) if !value.is_empty() => Variable::Set,
             _ if result.is_empty() => Variable::Blank,
@@ -51,12 +77,13 @@ impl Variables {
         }
         let known = self.used.entry(name.to_owned()).or_insert(state);
         *known = state.max(*known);
+        Ok(())
     }
 
     /// The value for an assignment that has only a name.
-    pub(super) fn pass_through(&mut self, name: &str) -> Option<String> {
-        self.record(name, "");
-        self.values.get(name).cloned()
+    pub(super) fn pass_through(&mut self, name: &str) -> Result<Option<String>, String> {
+        self.record(name, "")?;
+        Ok(self.values.get(name).cloned())
     }
 
     /// Replaces `$NAME`, `${NAME}`, and forms with a modifier such as `${NAME:-default}`. `$$` is a dollar sign.
@@ -113,7 +140,7 @@ impl Variables {
                 "${{{expression}}} is not a variable; write $$ for a dollar sign"
             )),
         }?;
-        self.record(name, &result);
+        self.record(name, &result)?;
         Ok(result)
     }
 
@@ -128,7 +155,9 @@ impl Variables {
         mut assigned: BTreeMap<String, String>,
         text: &str,
     ) -> Result<BTreeMap<String, String>, String> {
-        let (mut scope, mut lines, mut bytes) = (self.clone(), (1..).zip(text.lines()), 0);
+        let (mut scope, mut lines) = (self.scope()?, (1..).zip(text.lines()));
+        self.budget
+            .scan(size(assigned.keys().chain(assigned.values())))?;
         scope.values = assigned.clone().into_iter().chain(scope.values).collect();
         while let Some((number, line)) = lines.next() {
             let line = line.trim_start();
@@ -151,15 +180,10 @@ impl Variables {
                 Some(value) => scope
                     .value(value, &mut lines.by_ref().map(|(_, line)| line))
                     .map(Some),
-                None => Ok(scope.pass_through(name)),
+                None => scope.pass_through(name),
             };
             if let Some(value) = value.map_err(|error| format!("line {number}: {error}"))? {
-                bytes += value.len();
-                if bytes > super::yaml::EXPANDED_BYTES_MAX {
-                    return Err(format!(
-                        "line {number}: the total size of the values is too large"
-                    ));
-                }
+                self.budget.keep(ASSIGNMENT_BYTES)?;
                 if !self.values.contains_key(name) {
                     scope.values.insert(name.to_owned(), value.clone());
                 }
@@ -167,6 +191,20 @@ impl Variables {
             }
         }
         self.keep_records_of(scope);
+        Ok(assigned)
+    }
+
+    /// Parses an env file of the format `raw`, which has no quotes and no references.
+    pub(super) fn parse_raw(&mut self, text: &str) -> Result<BTreeMap<String, String>, String> {
+        let mut assigned = BTreeMap::new();
+        let lines = text.lines().map(str::trim_start);
+        for line in lines.filter(|it| !it.is_empty() && !it.starts_with('#')) {
+            self.budget.keep(ASSIGNMENT_BYTES)?;
+            assigned.extend(match line.split_once('=') {
+                Some((name, value)) => Some((name.to_owned(), value.to_owned())),
+                None => self.pass_through(line)?.map(|it| (line.to_owned(), it)),
+            });
+        }
         Ok(assigned)
     }
 

@@ -5,12 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
+use super::budget::{Budget, MAPPING_BYTES, VALUE_BYTES, size};
 use super::item::Result;
 
-/// The size limit for a file after its aliases are expanded.
-pub(super) const EXPANDED_BYTES_MAX: usize = 16 << 20;
-/// The overhead that each value counts towards the size limit, in addition to its text.
-const VALUE_BYTES: usize = 32;
 const DEPTH_MAX: usize = 64;
 /// An internal key that wraps a value tagged `!reset` or `!override`. No file can contain this key.
 const TAGGED: &str = "\0tagged";
@@ -28,9 +25,10 @@ struct Loader<I> {
     /// The value and expanded size of each anchor, by anchor id.
     anchors: BTreeMap<usize, (Value, usize)>,
     bytes: usize,
+    budget: Budget,
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<Document>> {
+pub(super) fn parse(text: &str, budget: &Budget) -> Result<Vec<Document>> {
     let events = Parser::new_from_str(text).map(|it| {
         it.map(|(event, span)| (event, span.start.line()))
             .map_err(|error| error.to_string())
@@ -41,10 +39,12 @@ pub(super) fn parse(text: &str) -> Result<Vec<Document>> {
             line: 1,
             anchors: BTreeMap::new(),
             bytes: 0,
+            budget: budget.fork(),
         },
         Vec::new(),
     );
     while let Some(mut value) = loader.next(0)? {
+        budget.keep(size(&value, 0))?;
         let mut replaced = Vec::new();
         untag(&mut value, &mut Vec::new(), &mut replaced);
         all.extend((!value.is_null()).then_some(Document { value, replaced }));
@@ -68,14 +68,10 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, usize)>>> Loader<I> {
 
     fn count(&mut self, bytes: usize, level: usize) -> Result<()> {
         self.bytes += bytes;
-        (self.bytes <= EXPANDED_BYTES_MAX && level <= DEPTH_MAX)
-            .then_some(())
-            .ok_or_else(|| {
-                self.error(format!(
-                    "it expands to more than {} MiB or {DEPTH_MAX} levels",
-                    EXPANDED_BYTES_MAX >> 20
-                ))
-            })
+        if level > DEPTH_MAX {
+            return Err(self.error(format!("it has more than {DEPTH_MAX} levels")));
+        }
+        self.budget.keep(bytes).map_err(|why| self.error(why))
     }
 
     /// Parses the next value. Returns `None` at the end of a list, a mapping or the file.
@@ -148,6 +144,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, usize)>>> Loader<I> {
     }
 
     fn mapping(&mut self, level: usize) -> Result<Value> {
+        self.count(MAPPING_BYTES, level)?;
         let (mut members, mut merged) = (Map::new(), Vec::new());
         while let Some(key) = self.next(level)? {
             let key = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
