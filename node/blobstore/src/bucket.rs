@@ -9,23 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http_body_util::BodyExt as _;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{Client, connect};
-use hyper_util::rt::TokioExecutor;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpResponseBody, HttpService,
-};
 use object_store::prefix::PrefixStore;
 use object_store::{
-    ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig, WriteMultipart,
+    GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig, WriteMultipart,
 };
 use quorate_raft::entropy;
 use quorate_resources::Resource as _;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::transport::Transport;
 use crate::{Blob, BlobError, BlobStore, Content, Digest, STALL, records};
 
 /// The part size of multipart uploads. S3 allows 10,000 parts, so a blob can have up to 78 GiB.
@@ -48,25 +41,28 @@ pub struct BucketSettings<'a> {
 /// A client of one bucket.
 pub struct Bucket {
     objects: PrefixStore<AmazonS3>,
+    /// For a server that refuses the checksums of parts, as Cloudflare R2 does.
+    objects_without_checksums: PrefixStore<AmazonS3>,
+    transport: Transport,
     sending: tokio::sync::Semaphore,
 }
 
 impl Bucket {
     /// Creates a client, without contacting the bucket.
     pub fn new(settings: &BucketSettings<'_>) -> Result<Self, String> {
+        Self::with_transport(settings, Transport::new(STALL))
+    }
+
+    pub(crate) fn with_transport(
+        settings: &BucketSettings<'_>,
+        transport: Transport,
+    ) -> Result<Self, String> {
         let (endpoint, name, prefix) = quorate_resources::blobs::split_bucket_url(settings.url)
             .ok_or("must be https://HOST/BUCKET or https://HOST/BUCKET/PREFIX")?;
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(quorate_pki::web_client_config(&[]))
-            .https_or_http()
-            .enable_http1()
-            .build();
-        let bucket = AmazonS3Builder::new()
+        let builder = AmazonS3Builder::new()
             .with_endpoint(endpoint)
             .with_allow_http(true)
             .with_disable_bulk_delete(true)
-            // A bucket with Object Lock refuses an upload without a checksum.
-            .with_checksum_algorithm(Checksum::SHA256)
             .with_bucket_name(name)
             .with_region(settings.region)
             .with_access_key_id(settings.access_key.0)
@@ -75,13 +71,16 @@ impl Bucket {
                 max_retries: 3,
                 ..RetryConfig::default()
             })
-            .with_http_connector(Transport(
-                Client::builder(TokioExecutor::new()).build(connector),
-            ))
-            .build();
-
+            .with_http_connector(transport.clone());
+        let build = |builder: AmazonS3Builder| match builder.build() {
+            Ok(bucket) => Ok(PrefixStore::new(bucket, prefix)),
+            Err(error) => Err(error.to_string()),
+        };
         Ok(Self {
-            objects: PrefixStore::new(bucket.map_err(|error| error.to_string())?, prefix),
+            // A bucket with Object Lock refuses an upload without a checksum.
+            objects: build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?,
+            objects_without_checksums: build(builder)?,
+            transport,
             sending: tokio::sync::Semaphore::new(SENDING_MAX),
         })
     }
@@ -173,7 +172,27 @@ impl Bucket {
             .boxed())
     }
 
-    async fn write(&self, object: &str, size: u64, mut content: Content) -> Result<(), BlobError> {
+    /// Uploads what `open` yields. The first upload that the server refuses for its checksums is repeated without them.
+    pub(crate) async fn write<F: Future<Output = Result<Content, BlobError>>>(
+        &self,
+        object: &str,
+        size: u64,
+        open: impl Fn() -> F,
+    ) -> Result<(), BlobError> {
+        let was_refused = self.transport.refuses_checksums();
+        let mut written = self.write_once(object, size, open().await?).await;
+        if written.is_err() && !was_refused && self.transport.refuses_checksums() {
+            written = self.write_once(object, size, open().await?).await;
+        }
+        written.map_err(BlobError::unavailable)
+    }
+
+    async fn write_once(
+        &self,
+        object: &str,
+        size: u64,
+        mut content: Content,
+    ) -> Result<(), BlobError> {
         let _turn = self.sending.acquire().await;
         if size <= PART_BYTES as u64 {
             let chunks: Vec<_> = content.try_collect().await?;
@@ -182,8 +201,13 @@ impl Bucket {
                 .await?;
             return Ok(());
         }
+        let objects = if self.transport.refuses_checksums() {
+            &self.objects_without_checksums
+        } else {
+            &self.objects
+        };
         let mut parts = WriteMultipart::new_with_chunk_size(
-            self.objects.put_multipart(&object.into()).await?,
+            objects.put_multipart(&object.into()).await?,
             PART_BYTES,
         );
         let sent = async {
@@ -250,11 +274,7 @@ impl BlobStore {
             digest.file_name(),
             entropy::number() as u64
         );
-        let content = self.read_file(digest, 0..size).await?;
-        bucket
-            .write(&object, size, content)
-            .await
-            .map_err(BlobError::unavailable)?;
+        Box::pin(bucket.write(&object, size, || self.read_file(digest, 0..size))).await?;
         Ok(object)
     }
 
@@ -344,30 +364,5 @@ impl BlobStore {
             }
         }
         Ok(())
-    }
-}
-
-/// Replaces `object_store`'s default HTTP client, so that the binary contains only one HTTP client.
-#[derive(Clone, Debug)]
-struct Transport(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
-
-impl HttpConnector for Transport {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
-    }
-}
-
-#[tonic::async_trait]
-impl HttpService for Transport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = timeout(2 * STALL, self.0.request(request))
-            .await
-            .map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?;
-        let response = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
-        Ok(response.map(|body| {
-            HttpResponseBody::new(
-                body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error)),
-            )
-        }))
     }
 }

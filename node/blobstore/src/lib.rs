@@ -16,6 +16,7 @@ mod error;
 mod maintenance;
 mod peers;
 mod read;
+mod transport;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};

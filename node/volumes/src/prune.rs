@@ -12,6 +12,9 @@ use crate::Repository;
 /// As in rustic: an unused pack stays this long, for readers and for backups that hold no lock.
 const DELETION_DELAY_HOURS: i64 = 23;
 
+/// Partly used packs are rewritten once this share of the repository is unused. It is also the library's default.
+const UNUSED_PERCENT: u64 = 5;
+
 type Open = rustic_core::Repository<OpenStatus>;
 
 impl Repository {
@@ -84,12 +87,20 @@ impl Repository {
             .map_err(io::Error::other)?;
         for percent in repack_percents {
             // A fast repack would copy a damaged chunk into a pack whose hash is right.
-            let options = PruneOptions::default()
+            let mut options = PruneOptions::default()
                 .fast_repack(false)
                 .instant_delete(delay_hours == 0)
                 .keep_delete(Span::new().hours(delay_hours))
                 .max_repack(LimitOption::Percentage(*percent));
-            let plan = self.checked(open.prune_plan(&options))?;
+            let mut plan = self.checked(open.prune_plan(&options))?;
+            // The library counts packs that await deletion as unused space, and would rewrite all partly used packs to make up for them.
+            let awaiting_bytes = plan.stats.size_to_delete.keep + plan.stats.size_to_delete.remove;
+            if awaiting_bytes > 0 && plan.stats.packs.repack > 0 {
+                let allowed_bytes =
+                    awaiting_bytes + plan.stats.size_sum().used * UNUSED_PERCENT / 100;
+                options.max_unused = self.checked(format!("{allowed_bytes}b").parse())?;
+                plan = self.checked(open.prune_plan(&options))?;
+            }
             self.checked(pool.install(|| open.prune(&options, plan)))?;
         }
         Ok(())

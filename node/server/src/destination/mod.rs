@@ -28,7 +28,7 @@ pub(crate) const TRANSIENT: ErrorKind = ErrorKind::Interrupted;
 pub struct Store(Kind);
 
 enum Kind {
-    Bucket(Bucket),
+    Bucket(Box<Bucket>),
     Directory(Directory),
 }
 
@@ -74,7 +74,7 @@ impl Store {
                     region: &access.region,
                     access_key: (&access.access_key.0, &access.access_key.1),
                 };
-                Kind::Bucket(Bucket::new(&settings).map_err(io::Error::other)?)
+                Kind::Bucket(Box::new(Bucket::new(&settings).map_err(io::Error::other)?))
             }
         }))
     }

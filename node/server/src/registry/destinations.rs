@@ -28,6 +28,8 @@ use crate::executor::Request;
 /// The timeout of work that an API caller waits for.
 const CALL_LIMIT: Duration = Duration::from_secs(8);
 const LISTING_LIMIT: Duration = Duration::from_mins(10);
+/// The next attempt does not send again what has arrived, so even a slow first backup completes.
+const WORK_LIMIT: Duration = Duration::from_hours(6);
 const STORES_KEPT: usize = 16;
 /// The most cached snapshots, which take about 50 MiB. At a destination that forbids deletion, snapshots accumulate forever.
 const SNAPSHOTS_KEPT: usize = 100_000;
@@ -95,6 +97,7 @@ impl Registry {
                 tracing::warn!(?work, error = error.message(), "the result of work at a destination was not recorded");
             },
             _ = leadership.wait_for(|now| !now.is_me) => {}
+            () = tokio::time::sleep(WORK_LIMIT) => tracing::warn!(?work, "work at a destination took too long, and will start again"),
         }
     }
 
