@@ -37,8 +37,8 @@ pub struct Config {
     pub cpu: Option<u32>,
     /// Memory to offer in MiB. Defaults to all of the machine's memory.
     pub memory: Option<u32>,
-    /// MiB that are taken off the memory on offer.
-    pub reserved_memory: u32,
+    /// MiB that tasks cannot use. Defaults to a tenth of the machine's memory, between 256 and 2048.
+    pub reserved_memory: Option<u32>,
     /// Ids of the GPUs that tasks may be given; those that NVIDIA's driver shows if not given. Agents that share a host must not
     /// share any.
     pub gpus: Option<BTreeSet<String>>,
@@ -59,10 +59,12 @@ pub struct Config {
     pub image_pull_behavior: PullBehavior,
     /// An image that this agent pulled is removed after no container has used it for this long.
     pub image_cleanup_age: Span,
-    /// While the engine's disk is fuller than this, unused images that this agent pulled are removed, oldest first.
+    /// While the engine's disk is fuller than this, stopped containers and the unused images that this agent pulled are removed.
     pub image_cleanup_disk_percent: u8,
     /// The limit of open files of a container whose definition has none. 0 leaves it to the engine.
     pub task_open_files: u32,
+    /// The limit on a task's processes and threads. Defaults to a quarter of what the kernel allows. 0 means no limit.
+    pub task_processes: Option<u32>,
     /// The directory in which each EFS file system or access point is mounted, by its id.
     pub efs: BTreeMap<String, PathBuf>,
     /// URL of the S3-compatible endpoint that holds `environmentFiles`.
@@ -111,7 +113,7 @@ impl Default for Config {
             attributes: BTreeMap::new(),
             cpu: None,
             memory: None,
-            reserved_memory: 0,
+            reserved_memory: None,
             gpus: None,
             reserved_ports: Vec::new(),
             dynamic_ports: None,
@@ -123,6 +125,7 @@ impl Default for Config {
             image_cleanup_age: Span(Duration::from_secs(24 * 60 * 60)),
             image_cleanup_disk_percent: 85,
             task_open_files: 65_535,
+            task_processes: None,
             efs: BTreeMap::new(),
             s3_endpoint: None,
             s3_region: "us-east-1".to_owned(),

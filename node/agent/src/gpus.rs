@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use tracing::warn;
-
 use crate::observe::Observed;
 use crate::runtime::{ContainerSpec, StartError};
 
@@ -18,29 +16,29 @@ pub(crate) fn found() -> BTreeSet<String> {
     shown(Path::new(DRIVER))
 }
 
+pub(crate) fn has_driver() -> bool {
+    Path::new(DRIVER).exists()
+}
+
 fn shown(driver: &Path) -> BTreeSet<String> {
-    let mut ids = BTreeSet::new();
-    for device in fs::read_dir(driver).into_iter().flatten().flatten() {
-        let information = fs::read_to_string(device.path().join("information"));
-        match information.ok().as_deref().and_then(id) {
-            Some(id) => {
-                ids.insert(id.to_owned());
-            }
-            None => warn!(
-                device = %device.path().display(),
-                "the driver reports no id for this GPU; to offer it to tasks, list its id in the setting gpus"
-            ),
-        }
-    }
-    ids
+    let devices = fs::read_dir(driver).into_iter().flatten().flatten();
+    let descriptions =
+        devices.filter_map(|device| fs::read_to_string(device.path().join("information")).ok());
+    descriptions
+        .filter(|information| field(information, "GPU Excluded:") != Some("Yes"))
+        .filter_map(|information| id(&information).map(str::to_owned))
+        .collect()
+}
+
+fn field<'a>(information: &'a str, name: &str) -> Option<&'a str> {
+    information
+        .lines()
+        .find_map(|line| Some(line.strip_prefix(name)?.trim()))
 }
 
 /// The driver writes question marks for the id of a device that it has not initialised.
 fn id(information: &str) -> Option<&str> {
-    let mut lines = information.lines();
-    let id = lines
-        .find_map(|line| line.strip_prefix("GPU UUID:"))?
-        .trim();
+    let id = field(information, "GPU UUID:")?;
     (!id.is_empty() && !id.contains('?')).then_some(id)
 }
 
@@ -110,6 +108,7 @@ pub(crate) mod tests {
             ("0000:3b:00.0", "GPU-b"),
             ("0000:5e:00.0", "GPU-a"),
             ("0000:86:00.0", "GPU-????????"),
+            ("0000:af:00.0", "GPU-c\nGPU Excluded:\t Yes"),
         ] {
             let directory = driver.path().join(device);
             fs::create_dir(&directory).unwrap();

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use quorate_proto::agent as wire;
 
 use crate::config::{Config, PortRange};
-use crate::gpus;
 use crate::runtime::{Port, Protocol};
 
 /// CPU units a core has in ECS.
@@ -48,15 +47,27 @@ pub struct Host {
 
 impl Host {
     /// Measures the machine. Values in `config` override the measurements.
-    pub(crate) fn measure(config: &Config, runtime: (&str, String)) -> Self {
+    pub(crate) fn measure(
+        config: &Config,
+        runtime: (&str, String),
+        gpus: BTreeSet<String>,
+    ) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let cpu_units = config.cpu.map_or_else(
             || i64::try_from(cores * UNITS_PER_CORE).unwrap_or(i64::MAX),
             i64::from,
         );
-        let memory_mib = (config.memory.map_or_else(memory_mib, i64::from)
-            - i64::from(config.reserved_memory))
-        .max(0);
+        let memory_mib = match config.memory {
+            Some(mib) => mib
+                .saturating_sub(config.reserved_memory.unwrap_or(0))
+                .into(),
+            None => {
+                let machine_mib = memory_mib();
+                machine_mib
+                    .saturating_sub(reserved_mib(config, machine_mib))
+                    .cast_signed()
+            }
+        };
         let mut attributes = found_attributes(runtime.0);
         if config.no_privileged {
             attributes.remove("com.amazonaws.ecs.capability.privileged-container");
@@ -89,7 +100,7 @@ impl Host {
             hostname,
             cpu_units,
             memory_mib,
-            gpus: config.gpus.clone().unwrap_or_else(gpus::found),
+            gpus: config.gpus.clone().unwrap_or(gpus),
             reserved_ports: config.reserved_ports.iter().copied().collect(),
             listening,
             attributes,
@@ -155,6 +166,12 @@ impl Host {
     }
 }
 
+/// The memory that the node, the agent, the proxy and Docker keep.
+pub(crate) fn reserved_mib(config: &Config, machine_mib: u64) -> u64 {
+    let by_default = (machine_mib / 10).clamp(256, 2048).min(machine_mib / 2);
+    config.reserved_memory.map_or(by_default, u64::from)
+}
+
 fn found_attributes(runtime: &str) -> BTreeMap<String, String> {
     let architecture = match std::env::consts::ARCH {
         "aarch64" => "arm64",
@@ -201,7 +218,7 @@ pub(crate) fn boot_id() -> String {
 }
 
 /// The memory of the machine, or of the tightest cgroup this process lives in.
-fn memory_mib() -> i64 {
+fn memory_mib() -> u64 {
     let total = fs::read_to_string("/proc/meminfo")
         .ok()
         .and_then(|text| total_bytes(&text))
@@ -212,8 +229,7 @@ fn memory_mib() -> i64 {
     let limits = limits
         .iter()
         .filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok());
-    let bytes = limits.chain([total]).min().unwrap_or(total);
-    i64::try_from(bytes / MIB).unwrap_or(i64::MAX)
+    limits.chain([total]).min().unwrap_or(total) / MIB
 }
 
 fn total_bytes(meminfo: &str) -> Option<u64> {
@@ -301,7 +317,7 @@ mod tests {
             gpus: Some(BTreeSet::from(ids.clone())),
             ..Config::default()
         };
-        let host = Host::measure(&config, ("process", String::new()));
+        let host = Host::measure(&config, ("process", String::new()), BTreeSet::new());
         let resources = host.resources(&BTreeSet::new());
         let gpus = resources.iter().find(|one| one.name == "GPU").unwrap();
         assert_eq!((gpus.integer, gpus.string_set.as_slice()), (2, &ids[..]));
@@ -315,7 +331,7 @@ mod tests {
             reserved_ports: vec![9],
             ..Config::default()
         };
-        let host = Host::measure(&config, ("process", String::new()));
+        let host = Host::measure(&config, ("process", String::new()), BTreeSet::new());
         let taken = |own: &BTreeSet<Port>| host.resources(own)[2].string_set.clone();
         assert!(taken(&BTreeSet::new()).contains(&port.to_string()));
         assert!(taken(&BTreeSet::new()).contains(&"9".to_owned()));

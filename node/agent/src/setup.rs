@@ -31,6 +31,14 @@ pub(crate) fn parse(
         cpu_units: u64::try_from(assignment.cpu_units).unwrap_or(0),
         memory_mib: u64::try_from(assignment.memory_mib).unwrap_or(0),
         container_count: containers.len(),
+        container_cpu_units: total(assignment, |it| it.cpu_units),
+        container_memory_mib: total(assignment, |it| {
+            if it.memory_reservation_mib > 0 {
+                it.memory_reservation_mib
+            } else {
+                it.memory_mib
+            }
+        }),
         existing_volumes: assignment.existing_volumes.clone(),
         volume_epochs: assignment.volume_epochs.clone(),
         volume_generations: assignment.volume_generations.clone(),
@@ -46,6 +54,15 @@ pub(crate) fn parse(
             .any(|one| one.linux_parameters.max_swap.is_some_and(|mib| mib > 0)),
     };
     Ok((setup, containers))
+}
+
+/// The sum of one resource over the task's containers.
+fn total(assignment: &wire::Assignment, amount: impl Fn(&wire::Container) -> i64) -> u64 {
+    let amounts = assignment
+        .containers
+        .iter()
+        .filter_map(|it| u64::try_from(amount(it)).ok());
+    amounts.fold(0, u64::saturating_add)
 }
 
 fn json<T: DeserializeOwned + Default>(text: &str) -> Result<T, String> {

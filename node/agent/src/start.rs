@@ -9,6 +9,7 @@ use quorate_resources::sites::{
     SITE_ATTRIBUTE,
 };
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::addresses::Addresses;
@@ -48,6 +49,18 @@ const ENGINE_RETRY: Duration = Duration::from_secs(1);
 /// Runs an agent until `shutdown` or a fatal error. Its tasks keep running in either case. `turn` is the watchdog callback of
 /// [`run_in`](crate::run_in), and is also called while the agent waits for its Docker engine.
 pub async fn run(
+    config: Config,
+    shutdown: CancellationToken,
+    mut turn: impl FnMut(),
+) -> Result<(), AgentError> {
+    while !shutdown.is_cancelled() {
+        Box::pin(run_once(config.clone(), shutdown.child_token(), &mut turn)).await?;
+    }
+    Ok(())
+}
+
+/// Runs the agent until `shutdown`, which it also cancels itself when its engine or its GPUs have changed.
+async fn run_once(
     mut config: Config,
     shutdown: CancellationToken,
     mut turn: impl FnMut(),
@@ -147,6 +160,13 @@ async fn run_on_docker(
         without_network(config, &mut environment.host, why)?;
     }
     let network = environment.runtime.task_network();
+    let changed = environment.runtime.until_changed();
+    let stop = shutdown.clone();
+    let _watcher = AbortOnDropHandle::new(tokio::spawn(async move {
+        changed.await;
+        info!("the Docker engine or the GPUs have changed, so the agent registers again");
+        stop.cancel();
+    }));
     let ended = Box::pin(run_with(environment, services, shutdown, turn)).await;
     if let Some(network) = network {
         network.release_subnet().await;
@@ -403,7 +423,7 @@ fn local_environment<R: Runtime>(
     (nodes, connect): (Addresses, Connect),
     identity: Identity,
 ) -> Environment<R> {
-    let mut host = Host::measure(config, runtime.version());
+    let mut host = Host::measure(config, runtime.version(), runtime.usable_gpus());
     let of_agent = [
         "com.amazonaws.ecs.capability.logging-driver.awslogs",
         "com.amazonaws.ecs.capability.task-iam-role",

@@ -1,5 +1,8 @@
 //! Runs core's reconciliation: services, waiting tasks, silent instances and expiry.
 
+use std::collections::BTreeMap;
+
+use quorate_core::ids::InstanceId;
 use quorate_core::{Command, IdGenerator, Liveness, MassSilence, Policy, reconcile};
 use quorate_services::Context;
 
@@ -43,9 +46,9 @@ impl Controller for Services {
         mint: &mut IdGenerator,
     ) -> Step {
         let liveness = observed.liveness.map(|liveness| {
-            let silence = MassSilence::of(cx.state, cx.policy, cx.now);
+            let silences = MassSilence::all(cx.state, cx.policy, cx.now);
             self.outage
-                .limit(liveness, silence, cx.policy, observed.uptime_ms)
+                .limit(liveness, &silences, cx.policy, observed.uptime_ms)
         });
         let mut commands = reconcile(
             cx.state,
@@ -66,46 +69,53 @@ impl Controller for Services {
     }
 }
 
-/// The latest period in which most instances were disconnected. Instances reconnect one by one, and the slowest must not be
-/// declared lost as soon as the others return. So heartbeat timeouts restart at the end of such an outage, as they do after an
-/// election.
+/// The periods in which most instances of a cluster were disconnected. Instances reconnect one by one, and the slowest must not be
+/// declared lost as soon as the others return. So the heartbeat timeouts of those instances restart at the end of such an outage,
+/// as they do after an election.
 #[derive(Default)]
 struct Outage {
-    /// The start of the current outage. This field and `ended` are uptimes in milliseconds.
-    began: Option<u64>,
-    ended: Option<u64>,
+    /// When each instance's current outage began. All times are uptimes in milliseconds.
+    began: BTreeMap<InstanceId, u64>,
+    ended: BTreeMap<InstanceId, u64>,
 }
 
 impl Outage {
     fn limit(
         &mut self,
         mut liveness: Liveness,
-        silence: Option<MassSilence>,
+        silences: &[MassSilence],
         policy: &Policy,
         now: u64,
     ) -> Liveness {
-        let since_ms = |at: u64| now - at;
-        // Ignore short outages: agents that move to another node are all disconnected briefly.
-        let is_long =
-            |began| since_ms(began) >= policy.silent_after_ms.min(policy.lost_after_ms / 2);
-        match (silence, self.began) {
-            (Some(MassSilence { silent, total }), None) => {
-                tracing::warn!(
-                    silent,
-                    total,
-                    "most instances are disconnected, so none loses its tasks"
-                );
-                self.began = Some(now);
+        let mut began = BTreeMap::new();
+        for MassSilence {
+            cluster,
+            silent,
+            total,
+        } in silences
+        {
+            if silent.iter().all(|id| !self.began.contains_key(id)) {
+                tracing::warn!(%cluster, silent = silent.len(), total, "most instances are disconnected, so none loses its tasks");
             }
-            (None, Some(began)) => {
-                self.ended = is_long(began).then_some(now).or(self.ended);
-                self.began = None;
-            }
-            (Some(_), Some(_)) | (None, None) => {}
+            began.extend(
+                silent
+                    .iter()
+                    .map(|id| (*id, self.began.remove(id).unwrap_or(now))),
+            );
         }
-        liveness.office_ms = liveness
-            .office_ms
-            .min(self.ended.map_or(u64::MAX, since_ms));
+        // Ignore short outages: agents that move to another node are all disconnected briefly.
+        let long_ms = policy.silent_after_ms.min(policy.lost_after_ms / 2);
+        let over = std::mem::replace(&mut self.began, began).into_iter();
+        self.ended.extend(
+            over.filter(|(_, at)| now - at >= long_ms)
+                .map(|(id, _)| (id, now)),
+        );
+        self.ended.retain(|_, at| now - *at < policy.lost_after_ms);
+        for (id, at) in &self.ended {
+            liveness
+                .silent_ms
+                .insert(*id, liveness.silence_ms(id).min(now - at));
+        }
         liveness
     }
 }
@@ -136,19 +146,23 @@ mod tests {
     #[test]
     fn silence_counts_from_the_end_of_a_long_outage() {
         let (policy, mut outage) = (Policy::default(), Outage::default());
-        let mut leading_s = |at_s: u64, is_silent: bool| {
+        let [own, other] = [1, 2].map(InstanceId::from_u128);
+        let mut silence_s = |at_s: u64, is_silent: bool| {
             let heard = Liveness {
                 office_ms: 1000 * at_s,
                 ..Liveness::default()
             };
-            let silence = is_silent.then_some(MassSilence {
-                silent: 3,
-                total: 3,
+            let silence = is_silent.then(|| MassSilence {
+                cluster: quorate_core::ids::ClusterName::default_cluster(),
+                silent: [own].into(),
+                total: 1,
             });
-            outage.limit(heard, silence, &policy, 1000 * at_s).office_ms / 1000
+            let limited = outage.limit(heard, silence.as_slice(), &policy, 1000 * at_s);
+            assert_eq!(limited.silence_ms(&other), 1000 * at_s);
+            limited.silence_ms(&own) / 1000
         };
-        assert_eq!([leading_s(100, true), leading_s(102, false)], [100, 102]);
-        assert_eq!([leading_s(200, true), leading_s(300, false)], [200, 0]);
-        assert_eq!(leading_s(330, false), 30);
+        assert_eq!([silence_s(100, true), silence_s(102, false)], [100, 102]);
+        assert_eq!([silence_s(200, true), silence_s(300, false)], [200, 0]);
+        assert_eq!(silence_s(330, false), 30);
     }
 }

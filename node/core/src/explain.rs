@@ -15,7 +15,7 @@ use crate::ids::{
 use crate::network::{NetworkRequest, TaskNetwork};
 use crate::placement::{Need, Pool, Problem, Rules, Why, why_after};
 use crate::reconcile::services::explain::{Earlier, why_next};
-use crate::state::{Membership, State, Task, TaskStatus, WaitingTask};
+use crate::state::{Membership, State, StopCode, Task, TaskStatus, WaitingTask};
 
 /// The verdict on each instance, and the rules that were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -206,6 +206,13 @@ pub fn next(state: &State, service: &ServiceKey) -> Option<Explained> {
 pub fn again(state: &State, task: &Task) -> Option<Explained> {
     let mut state = state.clone();
     if task.holds_resources() {
+        // An end that nobody has asked for would count as a failed start, and make placement avoid the task's own instance.
+        let stop = Command::StopTask {
+            task: task.id,
+            code: StopCode::UserInitiated,
+            reason: String::new(),
+        };
+        apply_locally(&mut state, stop)?;
         let end = ended(&state, task)?;
         apply_locally(&mut state, end)?;
     }

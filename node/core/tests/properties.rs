@@ -40,7 +40,7 @@ proptest! {
 
     #[test]
     fn invariants_hold_and_every_change_is_announced(log in world::log()) {
-        let mut state = State::default();
+        let mut state = State::at_version(quorate_core::StateVersion::NEWEST);
         for entry in &log {
             let before = state.clone();
             let applied = next(&mut state, entry);
@@ -53,7 +53,7 @@ proptest! {
     /// Applies one command at a time, because a single entry may both stop and delete a task.
     #[test]
     fn history_only_grows(log in world::log()) {
-        let mut state = State::default();
+        let mut state = State::at_version(quorate_core::StateVersion::NEWEST);
         for entry in log.iter().flat_map(one_by_one) {
             let before = state.clone();
             next(&mut state, &entry);
@@ -152,7 +152,7 @@ proptest! {
 
     #[test]
     fn what_is_encoded_reads_back(log in world::log()) {
-        let mut state = State::default();
+        let mut state = State::at_version(quorate_core::StateVersion::NEWEST);
         for entry in &log {
             prop_assert_eq!(&Entry::decode(&entry.encode()).unwrap(), entry);
             let parts: Vec<_> = entry.items.iter().map(Item::encode).collect();

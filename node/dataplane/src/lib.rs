@@ -27,6 +27,7 @@ mod process;
 mod proxy;
 mod random;
 mod security;
+mod shares;
 mod stable;
 mod status;
 mod table;
@@ -41,6 +42,7 @@ pub use proxy::{
 };
 pub use quorate_resources::STABLE_RANGE;
 pub use security::{Boundaries, joins_members, matches_instances, real_range};
+pub use shares::{Shares, Slot};
 pub use stable::{Destination, StableAddresses, Translation};
 pub use status::read_status;
 pub use table::{Change, LOCAL_KEY, OwnNetwork, Table, gateway};

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use quorate_proto::monitoring::{Block, Source};
@@ -56,6 +56,7 @@ pub struct Store {
     writer: Mutex<Writer>,
     damaged_blocks: AtomicU64,
     evicted_events: AtomicU64,
+    evicted_at_ms: AtomicI64,
 }
 
 #[derive(Default)]
@@ -96,6 +97,7 @@ impl Store {
             writer: Mutex::default(),
             damaged_blocks: 0.into(),
             evicted_events: 0.into(),
+            evicted_at_ms: 0.into(),
         };
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
@@ -151,6 +153,7 @@ impl Store {
         self.make_room(
             &mut writer,
             blocks.iter().map(|block| block.payload.len() as u64).sum(),
+            now_ms,
         )?;
         blocks
             .iter()
@@ -229,11 +232,15 @@ impl Store {
     }
 
     /// Deletes the oldest segments of the largest group, so that one noisy service does not cost the others their history.
-    fn make_room(&self, writer: &mut Writer, needed: u64) -> io::Result<()> {
+    fn make_room(&self, writer: &mut Writer, needed: u64, now_ms: i64) -> io::Result<()> {
+        let no_room =
+            || io::Error::new(io::ErrorKind::StorageFull, "the disk has no room for logs");
         let disk = rustix::fs::statvfs(&self.directory)?;
         let reserve = (disk.f_blocks * disk.f_frsize / 10).min(RESERVE_BYTES_MAX);
-        let allowed = (writer.bytes + disk.f_bavail * disk.f_frsize)
-            .saturating_sub(reserve)
+        let fitting = (writer.bytes + disk.f_bavail * disk.f_frsize).saturating_sub(reserve);
+        // Up to half of the disk, the logs are not why it is full. New blocks then wait at their agents.
+        let allowed = fitting
+            .max(disk.f_blocks * disk.f_frsize / 2)
             .min(self.limit_bytes);
         while writer.bytes + needed > allowed || writer.entries > ENTRIES_MAX {
             let by_entries = writer.entries > ENTRIES_MAX;
@@ -255,11 +262,13 @@ impl Store {
                     })
                     .map(|(group, one)| (group, Arc::clone(&one.file), one.events()))
             };
-            let (group, file, events) = victim.ok_or_else(|| {
-                io::Error::new(io::ErrorKind::StorageFull, "the disk has no room for logs")
-            })?;
+            let (group, file, events) = victim.ok_or_else(no_room)?;
             self.evicted_events.fetch_add(events, Ordering::Relaxed);
+            self.evicted_at_ms.store(now_ms, Ordering::Relaxed);
             self.replace(writer, group, file, None);
+        }
+        if needed > 0 && writer.bytes + needed > fitting {
+            return Err(no_room());
         }
         Ok(())
     }
@@ -323,7 +332,7 @@ impl Store {
                 }
             }
         }
-        result.and(self.make_room(&mut self.writer.lock(), 0))
+        result.and(self.make_room(&mut self.writer.lock(), 0, now_ms))
     }
 
     /// Seals the segments that need deletion or compaction, and returns copies of their indexes.
@@ -375,6 +384,12 @@ impl Store {
             .inspect_err(|_| new.file.discard())?;
         self.report_damage(&old.file, new.damaged);
         Ok(new)
+    }
+
+    /// When events were last deleted within their retention, or 0 if none were since the store was opened.
+    #[must_use]
+    pub fn evicted_at_ms(&self) -> i64 {
+        self.evicted_at_ms.load(Ordering::Relaxed)
     }
 
     /// The bytes of each group, by its id.

@@ -29,6 +29,8 @@ pub const COLOCATION_SUFFIX: &str = "_quorate-colocation";
 /// The maximum number of ports that a service with [`Extensions::optional_ports`] can publish.
 pub const PORTS_MAX: usize = 128;
 
+/// The attribute of an agent that enforces `ephemeralStorage`.
+pub const STORAGE_LIMIT_CAPABILITY: &str = "quorate.capability.storage-limit";
 /// The attribute of an agent that replaces an [`argument_reference`], and decodes a file with [`BASE64_SUFFIX`].
 pub const ARGUMENTS_CAPABILITY: &str = "quorate.capability.secret-arguments";
 /// A secret whose variable starts with this is a word of a command, or the value of a label. It is not put into the container's environment.

@@ -109,6 +109,9 @@ pub struct StatusReply {
     /// the validity of the node's tls-cert, if that is set
     #[prost(message, optional, tag = "20")]
     pub certificate: ::core::option::Option<Validity>,
+    /// when the node last deleted logs within their retention; 0 if never
+    #[prost(int64, tag = "21")]
+    pub logs_evicted_at_ms: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Validity {

@@ -160,7 +160,8 @@ impl<R: Runtime> Agent<R> {
                     ticks = ticks.wrapping_add(1);
                     self.confirm_due();
                     self.note_volume_usage();
-                    if ticks.is_multiple_of(REVIEW_EVERY) {
+                    let review_every = if self.runtime.is_disk_full() { LIST_EVERY } else { REVIEW_EVERY };
+                    if ticks.is_multiple_of(review_every) {
                         self.observed.touch_all(&self.assigned);
                         self.release_unknown();
                     } else {
@@ -183,7 +184,11 @@ impl<R: Runtime> Agent<R> {
         self.observed.undecided = self.inspection.undecided();
         let touched = self.observed.settle(&mut self.assigned, now, wall_ms);
         let keep = Retention {
-            wait: self.cleanup_wait,
+            wait: if self.runtime.is_disk_full() {
+                Duration::ZERO
+            } else {
+                self.cleanup_wait
+            },
             wall_ms,
         };
         for action in plan(&self.assigned, &self.observed, &touched, now, keep) {

@@ -20,7 +20,7 @@ use crate::node_wire::Nodes;
 /// The largest request. Only `PutImage` can be larger.
 const BODY_MAX_BYTES: usize = 3 << 20;
 /// The most calls that one agent forwards at once. SDKs retry a refused call.
-const CALLS_MAX: usize = 64;
+pub(super) const CALLS_MAX: usize = 128;
 const REPLY_MAX_BYTES: usize = 32 << 20;
 /// How long a call waits for the agent to reach a node. It covers the change to another node after a node's death.
 const CONNECT_WAIT: Duration = Duration::from_secs(20);
@@ -51,15 +51,13 @@ fn signing_name(head: &Parts) -> Option<&str> {
     scope.split('/').nth(3)
 }
 
-/// Reserves memory for one call. Without this limit, containers could exhaust the agent's memory and the metadata endpoint's connections.
-pub(super) fn take_slot() -> Result<tokio::sync::SemaphorePermit<'static>, Failure> {
-    static SLOTS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(CALLS_MAX);
-    SLOTS.try_acquire().map_err(|_| {
-        (
-            StatusCode::SERVICE_UNAVAILABLE,
-            format!("The agent forwards at most {CALLS_MAX} calls at once. Try again."),
-        )
-    })
+pub(super) fn too_many_calls() -> Failure {
+    (
+        StatusCode::SERVICE_UNAVAILABLE,
+        format!(
+            "This task has used up its share of the {CALLS_MAX} calls that the agent forwards at once. Try again."
+        ),
+    )
 }
 
 pub(super) async fn read(head: Parts, body: Incoming) -> Result<Request<Bytes>, Failure> {

@@ -1,7 +1,7 @@
 //! The HTTP side of the metadata endpoint: accepting connections and routing requests.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_dataplane::{Shares, Slot};
 use quorate_proto::agent::Protection;
 use quorate_proto::agent::request::Kind;
 use serde::Deserialize;
@@ -29,8 +30,8 @@ use crate::node_client::NodeClient;
 use crate::observe::ObservedContainer;
 use crate::runtime::{Key, MetadataRoute, Runtime, TaskId};
 
-/// Connections of one listener that are served at once. Others wait in the kernel's backlog.
-const CONNECTIONS_MAX: usize = 256;
+/// The connections of one listener, of all tasks. Beyond its share, a task's connections are closed.
+const CONNECTIONS_MAX: usize = 512;
 /// A connection carries one request, and is closed after this in any case.
 const CONNECTION_WAIT: Duration = Duration::from_secs(60);
 /// How long a client may take to send the head of its request.
@@ -43,11 +44,14 @@ const REFRESH_WAIT: Duration = Duration::from_millis(500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BODY_MAX_BYTES: usize = 1024;
 
+/// The calls that are being forwarded. Each holds its request in memory.
+static CALLS: LazyLock<Shares<Origin>> = LazyLock::new(|| Shares::new(api_proxy::CALLS_MAX));
+
 /// A question to the agent's loop about one task.
 pub(crate) type Query = (TaskId, oneshot::Sender<Option<TaskView>>);
 
 /// Where a connection comes from.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Origin {
     /// The machine itself, or a task with its network.
     Host,
@@ -114,18 +118,24 @@ impl<R: Runtime> Server<R> {
 
     async fn accept(self: Arc<Self>, listener: TcpListener, route: MetadataRoute) {
         let mut connections = JoinSet::new();
+        let shares = Shares::new(CONNECTIONS_MAX);
         loop {
             tokio::select! {
                 Some(_) = connections.join_next() => {}
-                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, peer)) => drop(connections.spawn(Arc::clone(&self).serve(stream, Origin::of(&route, peer.ip())))),
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, peer)) => {
+                        let origin = Origin::of(&route, peer.ip());
+                        if let Some(slot) = shares.take(origin) {
+                            connections.spawn(Arc::clone(&self).serve(stream, origin, slot));
+                        }
+                    }
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 },
             }
         }
     }
 
-    async fn serve(self: Arc<Self>, stream: TcpStream, origin: Origin) {
+    async fn serve(self: Arc<Self>, stream: TcpStream, origin: Origin, _slot: Slot<Origin>) {
         let service = service_fn(|request: Request<Incoming>| async {
             let (head, body) = request.into_parts();
             if api_proxy::is_signed(&head) {
@@ -170,7 +180,7 @@ impl<R: Runtime> Server<R> {
         };
         let nodes = self.endpoint.nodes.as_ref().ok_or_else(forbidden)?;
         let own_path = head.uri.path().strip_prefix("/aws/").map(str::to_owned);
-        let _slot = api_proxy::take_slot()?;
+        let _slot = CALLS.take(origin).ok_or_else(api_proxy::too_many_calls)?;
         let mut request = api_proxy::read(head, body).await?;
         if let Some(own_path) = own_path {
             let (token, path) = own_path.split_once('/').unwrap_or((&own_path, ""));

@@ -34,7 +34,9 @@ pub(super) fn hold_exits(task: &AssignedTask, seen: &mut ObservedTask, now: Inst
             Phase::AwaitingRestart(exit) => it.restart_at.and(Some(exit)),
             _ => None,
         });
-    let is_crash = |exit: &Exit| (seen.ran || !exit.never_started) && !has_completed(task, exit);
+    let is_crash = |exit: &Exit| {
+        (seen.ran || !exit.never_started) && !has_completed(task, exit) && !exit.is_eviction()
+    };
     let crashed_at_ms = crashes.filter(|it| is_crash(it)).map(|it| it.at_ms).min();
     for (name, container) in &mut seen.containers {
         let Phase::Exited(exit) = &container.phase else {

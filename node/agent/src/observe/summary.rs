@@ -6,6 +6,16 @@ use super::{Cause, ObservedContainer, ObservedTask, Phase};
 use crate::assigned::AssignedTask;
 use crate::runtime::{Port, TaskId};
 
+/// Why the agent has killed one of the task's containers.
+fn eviction(task: &ObservedTask) -> Option<&str> {
+    task.containers
+        .values()
+        .find_map(|container| match &container.phase {
+            Phase::Exited(exit) if exit.is_eviction() => Some(exit.reason.as_str()),
+            _ => None,
+        })
+}
+
 /// Builds the status message for one task and its containers.
 pub(super) fn summarise(
     id: &TaskId,
@@ -25,7 +35,7 @@ pub(super) fn summarise(
     let (stop_code, reason) = match &seen.cause {
         Some(Cause::EssentialExited) => (
             "EssentialContainerExited",
-            "Essential container in task exited".to_owned(),
+            eviction(seen).unwrap_or("Essential container in task exited").to_owned(),
         ),
         Some(Cause::Rebooted) => (
             "TerminationNotice",

@@ -121,6 +121,16 @@ pub trait Runtime: Send + Sync + 'static {
         }
     }
 
+    /// Whether the disk is so full that the containers of ended tasks must not be kept.
+    fn is_disk_full(&self) -> bool {
+        false
+    }
+
+    /// The ids of the machine's GPUs that this runtime can give to tasks.
+    fn usable_gpus(&self) -> BTreeSet<String> {
+        crate::gpus::found()
+    }
+
     /// Checks for faults of the machine that can exist while the runtime still responds.
     fn check_machine(&self) -> impl Future<Output = MachineHealth> + Send {
         ready(MachineHealth::default())

@@ -117,6 +117,15 @@ impl Protocol {
 
 /// ECS's words for a container that the kernel killed at its memory limit.
 pub const OUT_OF_MEMORY: &str = "OutOfMemoryError: Container killed due to memory usage";
+/// The start of the reason of a container that the agent has killed to protect its machine.
+const EVICTED: &str = "EvictionError: ";
+
+impl Exit {
+    /// Whether the agent has killed the container to protect its machine. A restart would keep the files that caused this.
+    pub(crate) fn is_eviction(&self) -> bool {
+        self.reason.starts_with(EVICTED)
+    }
+}
 
 /// The metadata stored with each container. A restarted agent can manage the container from its tag alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -78,7 +78,8 @@ ecs_structs! {
     VolumesFrom { source_container: String, read_only: bool, }
 
     /// Members of a task definition.
-    TaskOptions { has_task_role: bool, has_identity_token: bool, service_endpoints: Vec<String>, ipc_mode: String, pid_mode: String, volumes: Vec<Volume>, }
+    TaskOptions { has_task_role: bool, has_identity_token: bool, service_endpoints: Vec<String>, ipc_mode: String, pid_mode: String, volumes: Vec<Volume>, ephemeral_storage: EphemeralStorage, }
+    EphemeralStorage { size_in_gi_b: i64, }
     Volume {
         name: String,
         host: HostVolume,
@@ -102,6 +103,8 @@ ecs_structs! {
         cpu_units: u64,
         memory_mib: u64,
         container_count: usize,
+        container_cpu_units: u64,
+        container_memory_mib: u64,
         existing_volumes: Vec<String>,
         volume_generations: BTreeMap<String, u64>,
         volume_epochs: BTreeMap<String, u64>,
@@ -151,6 +154,7 @@ impl RestartPolicy {
             .started_ms
             .is_some_and(|started| exit.at_ms - started >= period_ms);
         ran_long_enough
+            && !exit.is_eviction()
             && exit
                 .code
                 .is_some_and(|code| !self.ignored_exit_codes.contains(&code))

@@ -256,3 +256,36 @@ fn invalid_scaling_is_refused_in_the_words_of_aws() {
         );
     }
 }
+
+#[test]
+fn a_task_that_is_warming_up_does_not_count_for_scaling() {
+    let mut api = scalable();
+    let task = api
+        .state
+        .tasks()
+        .find(|it| it.started_at.is_some())
+        .unwrap()
+        .clone();
+    let usage = quorate_proto::monitoring::TaskUsage {
+        task_id: task.id.to_string(),
+        cpu_units: 512.0,
+        ..Default::default()
+    };
+    let is_counted = |api: &TestApi, age_s: i64| {
+        let mut points = quorate_api::cloudwatch::Points::default();
+        let now_s = (task.started_at.unwrap().0 / 1000).cast_signed() + age_s;
+        points.add_usage(
+            &api.state,
+            api.state.instance(&task.instance).unwrap(),
+            std::slice::from_ref(&usage),
+            now_s,
+        );
+        points
+            .into_series()
+            .iter()
+            .any(|it| it.key.contains(quorate_api::cloudwatch::WARM_CPU))
+    };
+    assert!(!is_counted(&api, 45) && is_counted(&api, 61));
+    call(&mut api, "DeregisterScalableTarget", json!({})).unwrap();
+    assert!(!is_counted(&api, 61));
+}

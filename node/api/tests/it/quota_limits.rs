@@ -15,6 +15,9 @@ const INTRODUCTION: &str = "# Quotas
 A quota limits how many resources of one kind the control plane stores. A call that would exceed a quota fails with the limit error of its AWS service.
 Concurrent calls can exceed a quota by a few resources. Lowering a quota removes nothing.
 
+Once there are several ECS clusters, a cluster can [own](iam.md#owners) another resource of a kind only while it owns fewer than are free.
+One cluster can therefore use half of such a quota. Services, tasks and resources without an owner share their quotas without that rule.
+
 Limits within a single resource, such as the number of rules of a listener, are fixed. The page of each feature lists those limits.
 
 ```sh
@@ -103,4 +106,40 @@ fn a_call_is_refused_at_its_quota_and_works_once_that_is_raised() {
         api.own("SetQuota", json!({"name": "ecs:clusters", "value": 1}))
             .is_err()
     );
+}
+
+#[test]
+fn a_team_that_has_used_its_share_leaves_room_for_another() {
+    let mut api = TestApi::with_room();
+    api.ok("CreateCluster", json!({"clusterName": "other"}));
+    api.own_ok(
+        "SetQuota",
+        json!({"name": "quorate:cluster-mib", "value": 1}),
+    );
+    api.own_ok(
+        "SetQuota",
+        json!({"name": "secretsmanager:secret", "value": 8}),
+    );
+    let accepted = |api: &mut TestApi, service, operation, input: &dyn Fn(usize) -> Value| {
+        let refusals = (0..100).map(|n| api.call_service(service, operation, input(n)).err());
+        let (count, refusal) = refusals.enumerate().find(|(_, it)| it.is_some()).unwrap();
+        assert!(refusal.unwrap().message().contains("quorate quota set"));
+        count
+    };
+    for (team, secrets) in [("default", 4), ("other", 2)] {
+        api.sign_in_as(team, "cluster", Some(team));
+        let secret = |n| json!({"Name": format!("{team}/{n}")});
+        assert_eq!(
+            accepted(&mut api, "secretsmanager", "CreateSecret", &secret),
+            secrets
+        );
+        let container =
+            json!({"name": "a", "image": "a", "memory": 8, "command": ["x".repeat(60_000)]});
+        let revision =
+            |_| json!({"family": format!("of-{team}"), "containerDefinitions": [container]});
+        assert_eq!(
+            accepted(&mut api, "ecs", "RegisterTaskDefinition", &revision),
+            17
+        );
+    }
 }

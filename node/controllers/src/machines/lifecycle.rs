@@ -204,7 +204,9 @@ fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
         && tasks.all(|task| task.is_past_lost_after() && is_overdue(task.lost_at))
         && !instance.has_volume_data()
         && !Roll::holds(cx.state, instance)
-        && quorate_core::MassSilence::of(cx.state, cx.policy, cx.now).is_none()
+        && quorate_core::MassSilence::all(cx.state, cx.policy, cx.now)
+            .iter()
+            .all(|it| !it.silent.contains(&instance.id))
 }
 
 /// The call that is due for a machine.

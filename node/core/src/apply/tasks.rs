@@ -8,7 +8,7 @@ use super::Applier;
 use super::network::{is_address_free, release_address, reserve_address};
 use crate::balancing::{TaskTarget, rows};
 use crate::command::{Change, ClientToken, NewContainer, NewTask, NewWaiting, Rejection, Reply};
-use crate::ids::{InstanceId, TaskId};
+use crate::ids::{InstanceId, ProviderName, TaskId};
 use crate::state::health::{CONFIRMATION_CAPABILITY, is_checked};
 use crate::state::{
     Confirmation, Container, ContainerStatus, DefinitionStatus, DesiredStatus, Health, Instance,
@@ -126,7 +126,8 @@ impl Applier<'_> {
                 && !is_tied_elsewhere
                 && !self.is_volume_blocked(new)
                 && (instance.cluster == new.cluster
-                    || instance.cluster == self.state.fargate_host(&new.cluster))
+                    || new.launch_type == ProviderName::FARGATE
+                        && instance.cluster == self.state.fargate_host(&new.cluster))
                 && has_room(instance, new);
             if !fits || !self.is_free_for(new, origin) || !ids.insert(new.id) {
                 return Err(gone());

@@ -1,13 +1,17 @@
 //! Handles instances that stop reporting. A silent instance is first marked as disconnected. After `lost-after`, its tasks are
-//! marked as lost. Tasks are also lost if their instance's container runtime stays down that long. While most instances are
-//! silent at once, silence causes no losses.
+//! marked as lost. Tasks are also lost if their instance's container runtime stays down that long. Instances do not lose their tasks
+//! if most of their cluster fell silent together.
 //!
 //! If other machines do not reach a silent instance either, its stateless tasks are suspected within seconds.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
 use quorate_bugs::{Bug, is_seeded};
 
 use super::{Liveness, Policy};
 use crate::command::Command;
+use crate::ids::{ClusterName, InstanceId};
 use crate::state::{Instance, InstanceStatus, State, StopCode, Task};
 use crate::time::Millis;
 use crate::version::StateVersion;
@@ -15,19 +19,21 @@ use crate::version::StateVersion;
 /// Above this share of silent instances, the control plane or its network is the likelier fault.
 const SILENT_PERCENT_MAX: usize = 55;
 
-/// Most instances became silent at the same time, so their tasks are not marked as lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Most instances of one cluster fell silent together, so the tasks of those instances are not marked as lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MassSilence {
-    /// The number of silent instances.
-    pub silent: usize,
-    /// The number of instances in all clusters, excluding instances that became silent earlier.
+    /// The instances' cluster.
+    pub cluster: ClusterName,
+    /// The instances that fell silent together.
+    pub silent: BTreeSet<InstanceId>,
+    /// The number of those instances, and of the cluster's instances that still report.
     pub total: usize,
 }
 
 impl MassSilence {
-    /// Detects a mass silence from the instances that the state records as disconnected.
+    /// The mass silences among the instances that the state records as disconnected.
     #[must_use]
-    pub fn of(state: &State, policy: &Policy, now: Millis) -> Option<Self> {
+    pub fn all(state: &State, policy: &Policy, now: Millis) -> Vec<Self> {
         Self::among(state, policy, now, |instance| !instance.connected)
     }
 
@@ -36,32 +42,64 @@ impl MassSilence {
         policy: &Policy,
         now: Millis,
         is_silent: impl Fn(&Instance) -> bool,
-    ) -> Option<Self> {
+    ) -> Vec<Self> {
         let silent_since = |one: &Instance| match one.connected {
             true => now,
             false => one.connection_changed_at,
         };
-        let mut silent: Vec<_> = registered(state).filter(|one| is_silent(one)).collect();
-        let with_tasks = || silent.iter().filter(|one| has_tasks_to_lose(state, one));
-        let began = with_tasks().map(|one| silent_since(one)).min()?;
-        silent.retain(|one| {
-            has_tasks_to_lose(state, one)
-                || began.since_ms(silent_since(one)) < policy.lost_after_ms
-                    && state.live_task_count(&one.id) == 0
+        let has_lost_nothing =
+            |one: &Instance| has_tasks_to_lose(state, one) || state.live_task_count(&one.id) == 0;
+        let mut silent =
+            Vec::from_iter(registered(state).filter(|one| is_silent(one) && has_lost_nothing(one)));
+        silent.sort_by_key(|one| (&one.cluster, silent_since(one)));
+        let groups = silent.chunk_by(|earlier, later| {
+            earlier.cluster == later.cluster
+                && silent_since(later).since_ms(silent_since(earlier)) < policy.lost_after_ms
         });
-        let responsive = || registered(state).filter(|one| !is_silent(one));
+        groups
+            .filter(|group| group.iter().any(|one| has_tasks_to_lose(state, one)))
+            .filter_map(|group| Self::of(state, group, &is_silent))
+            .collect()
+    }
+
+    /// `silent` are instances of one cluster that fell silent together.
+    fn of(
+        state: &State,
+        silent: &[&Instance],
+        is_silent: &impl Fn(&Instance) -> bool,
+    ) -> Option<Self> {
+        let [first, _, ..] = silent else {
+            return None;
+        };
+        let responsive = || {
+            state
+                .instances_in(&first.cluster)
+                .filter(|one| one.status != InstanceStatus::Inactive && !is_silent(one))
+        };
         let total = silent.len() + responsive().count();
-        let zone = silent.first()?.zone();
+        let zone = first.zone();
         // One zone can fail as a whole, however large it is.
         let is_one_zone = !zone.is_empty()
             && silent.iter().all(|one| one.zone() == zone)
             && responsive().any(|one| one.zone() != zone);
-        let is_most = silent.len() > 1 && 100 * silent.len() > SILENT_PERCENT_MAX * total;
-        (is_most && !is_one_zone && !is_seeded(Bug::MassSilenceIgnored)).then_some(Self {
-            silent: silent.len(),
+        let is_most = 100 * silent.len() > SILENT_PERCENT_MAX * total;
+        (is_most && !is_one_zone && !is_seeded(Bug::MassSilenceIgnored)).then(|| Self {
+            cluster: first.cluster.clone(),
+            silent: silent.iter().map(|one| one.id).collect(),
             total,
         })
     }
+}
+
+/// The instances that a mass silence protects.
+fn protected(
+    state: &State,
+    policy: &Policy,
+    now: Millis,
+    is_silent: impl Fn(&Instance) -> bool,
+) -> BTreeSet<InstanceId> {
+    let all = MassSilence::among(state, policy, now, is_silent);
+    all.into_iter().flat_map(|it| it.silent).collect()
 }
 
 fn registered(state: &State) -> impl Iterator<Item = &Instance> {
@@ -88,12 +126,11 @@ pub(super) fn due_commands(
         let limit_ms = policy.silent_after_ms.min(policy.lost_after_ms / 2);
         !one.connected || liveness.silence_ms(&one.id) >= limit_ms
     };
-    let is_mass_silence =
-        std::cell::LazyCell::new(|| MassSilence::among(state, policy, now, is_silent).is_some());
+    let protected = LazyCell::new(|| protected(state, policy, now, is_silent));
     let command_for = |instance: &Instance| {
         let silence_ms = liveness.silence_ms(&instance.id);
         let is_overdue = silence_ms >= policy.lost_after_ms && has_tasks_to_lose(state, instance);
-        if is_overdue && !*is_mass_silence {
+        if is_overdue && !protected.contains(&instance.id) {
             return Some(loss(state, instance, None));
         }
         if instance.connected && silence_ms >= policy.silent_after_ms {
@@ -112,7 +149,11 @@ pub(super) fn due_commands(
         .give_up_after_ms
         .filter(|_| liveness.knows_silence_of(policy.lost_after_ms))
     {
-        let absent = registered(state).filter(|it| !it.is_reporting() && !*is_mass_silence);
+        let absent = registered(state).filter(|it| {
+            let is_known_absent =
+                it.connected || liveness.silence_ms(&it.id) >= policy.lost_after_ms;
+            !it.is_reporting() && is_known_absent && !protected.contains(&it.id)
+        });
         let tasks = absent.flat_map(|it| state.live_tasks_on(&it.id));
         commands.extend(tasks.filter_map(|it| give_up(state, it, now.minus_ms(limit_ms))));
     }
@@ -144,19 +185,14 @@ pub(super) fn suspicions(
             && watchers().next().is_some()
             && watchers().all(|one| one.silent_neighbours.contains(&instance.id))
     };
-    let commands =
-        Vec::from_iter(
-            registered(state)
-                .filter(is_unreachable)
-                .map(|it| Command::SuspectTasks {
-                    instance: it.id,
-                    session: it.session,
-                }),
-        );
-    if commands.is_empty() || MassSilence::among(state, policy, now, is_silent).is_some() {
-        return Vec::new();
-    }
-    commands
+    let protected = LazyCell::new(|| protected(state, policy, now, is_silent));
+    registered(state)
+        .filter(|it| is_unreachable(it) && !protected.contains(&it.id))
+        .map(|it| Command::SuspectTasks {
+            instance: it.id,
+            session: it.session,
+        })
+        .collect()
 }
 
 /// The command that ends a standalone task which has been lost since `lost_before`. A task with a sticky volume may still be

@@ -206,6 +206,15 @@ impl State {
         self.now
     }
 
+    /// An empty state of this version. A real cluster starts at the first version, and raises it by a log entry.
+    #[must_use]
+    pub fn at_version(version: StateVersion) -> Self {
+        Self {
+            version,
+            ..Self::default()
+        }
+    }
+
     /// The state version, which determines the commands that nodes may write.
     #[must_use]
     pub fn version(&self) -> StateVersion {

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::ids::{DefinitionId, Family, TaskId};
 use crate::state::FamilyRecord;
+use crate::table::{Direction, stored_bytes};
 use crate::time::Millis;
 
 /// How many instances of its zone a registering instance's attributes are compared with. This is enough to find each common kind
@@ -38,13 +39,24 @@ impl State {
         if let Some(at) = definition.purge_at {
             self.index.deletions.insert((at, definition.id.clone()));
         }
-        self.definitions
-            .insert(definition.id.clone(), Arc::new(definition));
+        self.count_definition(&definition, Direction::Add);
+        let id = definition.id.clone();
+        if let Some(old) = self.definitions.insert(id, Arc::new(definition)) {
+            self.count_definition(&old, Direction::Remove);
+        }
     }
 
     pub(crate) fn remove_definition(&mut self, id: &DefinitionId) {
         self.unindex_deletion(id);
-        self.definitions.remove(id);
+        if let Some(old) = self.definitions.remove(id) {
+            self.count_definition(&old, Direction::Remove);
+        }
+    }
+
+    fn count_definition(&mut self, definition: &TaskDefinition, direction: Direction) {
+        let bytes = stored_bytes(&definition.document, &definition.tags);
+        self.table
+            .count_revision(&definition.id.family, bytes, direction);
     }
 
     fn unindex_deletion(&mut self, id: &DefinitionId) {

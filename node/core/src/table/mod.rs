@@ -3,6 +3,7 @@
 //! It holds records that people create and read, such as secrets and parameters. State that the scheduler acts on has typed tables instead.
 
 mod content;
+mod usage;
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::content::{BlobPlace, BlobRevision, SECRET};
+pub(crate) use self::usage::Direction;
+pub use self::usage::stored_bytes;
 use crate::documents::{Document, Tags};
 use crate::ids::ClusterName;
 use crate::time::Millis;
@@ -171,6 +174,7 @@ pub struct Table {
     by_content: content::Indexes,
     /// The number of resources of each kind that has any.
     counts: OrdMap<String, usize>,
+    usage: usage::Usage,
 }
 
 impl Table {
@@ -343,6 +347,7 @@ impl Table {
             *self.counts.entry(row.key.kind.clone()).or_insert(0) += 1;
         }
         self.by_content.add(&row);
+        self.count_row(&row.key, &row.value, Direction::Add);
         self.rows.insert(row.key.clone(), Arc::new(row));
     }
 
@@ -381,6 +386,7 @@ impl Table {
             self.deadlines.remove(&(at, key.clone()));
         }
         self.by_content.remove(&row);
+        self.count_row(key, &row.value, Direction::Remove);
         if key.part.is_empty() {
             match self.count(&key.kind) {
                 1 => self.counts.remove(&key.kind),

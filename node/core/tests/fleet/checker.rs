@@ -7,7 +7,7 @@ use proptest::test_runner::TestCaseError;
 use quorate_core::command::ServiceStep;
 use quorate_core::documents::{Controller, Scheduling};
 use quorate_core::state::{
-    DesiredStatus, Instance, InstanceStatus, Rollout, Service, ServiceStatus, Task, TaskStatus,
+    DesiredStatus, InstanceStatus, Rollout, Service, ServiceStatus, Task, TaskStatus,
 };
 use quorate_core::{Command, Millis, State};
 
@@ -43,19 +43,23 @@ pub(super) fn check(before: &State, after: &State, command: &Command) -> Result<
     // The step took effect at its entry's time.
     let now = after.now();
     let (desired, spec) = (service.spec.desired_count, &service.spec);
-    let healthy = members(after, service)
-        .filter(|task| is_healthy(now, task))
+    let all = members(after, service)
+        .filter(|task| !task.is_past_lost_after())
         .count() as u64;
-    let all = members(after, service).count() as u64;
     let ends_healthy = step
         .stop
         .iter()
         .any(|stop| is_healthy(now, before.task(&stop.task).unwrap()));
     if ends_healthy {
-        let mut least = (desired * spec.minimum_percent).div_ceil(100);
-        if spec.scheduling == Scheduling::Daemon {
-            least = daemon_minimum(after, service, least);
-        }
+        let is_connected = |task: &&Task| after.instance(&task.instance).unwrap().connected;
+        let healthy = members(after, service).filter(|task| is_healthy(now, task));
+        let (healthy, least) = if spec.scheduling == Scheduling::Daemon {
+            let count = healthy.filter(is_connected).count();
+            (count as u64, daemon_minimum(after, service))
+        } else {
+            let count = healthy.count();
+            (count as u64, (desired * spec.minimum_percent).div_ceil(100))
+        };
         prop_assert!(
             healthy >= least,
             "{} healthy of at least {}: {:?}",
@@ -71,27 +75,21 @@ pub(super) fn check(before: &State, after: &State, command: &Command) -> Result<
     check_protection(before, now, step)
 }
 
-/// Applies the manual's two rules for daemons. Below 100 %, at least one instance may change. A disconnected instance counts as
-/// healthy. If it has no healthy task, it counts only once no connection has changed for 15 seconds, or after 5 minutes.
-fn daemon_minimum(state: &State, service: &Service, mut least: u64) -> u64 {
-    if service.spec.minimum_percent < 100 {
-        least = least.min(service.spec.desired_count.saturating_sub(1));
+/// The manual's minimum for a daemon: the percentage of the connected instances. Below 100 %, at least one of them may change.
+fn daemon_minimum(state: &State, service: &Service) -> u64 {
+    let spec = &service.spec;
+    let disconnected = state
+        .instances()
+        .filter(|it| it.status == InstanceStatus::Active && !it.connected);
+    let connected = spec
+        .desired_count
+        .saturating_sub(disconnected.count() as u64);
+    let least = (connected * spec.minimum_percent).div_ceil(100);
+    if spec.minimum_percent < 100 {
+        least.min(connected.saturating_sub(1))
+    } else {
+        least
     }
-    let has_healthy_task = |instance: &Instance| {
-        members(state, service)
-            .any(|task| task.instance == instance.id && is_healthy(state.now(), task))
-    };
-    let active = || {
-        state
-            .instances()
-            .filter(|it| it.status == InstanceStatus::Active)
-    };
-    let unchanged_ms = |it: &Instance| state.now().since_ms(it.connection_changed_at);
-    let is_settled = active().all(|it| unchanged_ms(it) >= 15_000);
-    let uncounted = active().filter(|it| {
-        !it.connected && !has_healthy_task(it) && (is_settled || unchanged_ms(it) >= 300_000)
-    });
-    least.saturating_sub(uncounted.count() as u64)
 }
 
 fn check_protection(before: &State, now: Millis, step: &ServiceStep) -> Result<(), TestCaseError> {

@@ -212,17 +212,18 @@ fn note(before: &State, after: &State, moves: &mut Moves) -> bool {
         {
             add(task, "STOP");
         }
-        if was_there && !task.holds_resources() && is_lost(after, task) {
+        let was_lost = earlier(&task.id).is_some_and(|it| it.lost_at.is_some());
+        if was_there && !was_lost && is_lost(after, task) {
             add(task, "LOSE");
         }
     }
     moves.values().sum::<u64>() > count
 }
 
-/// Whether the task's instance has a newer incarnation than the task.
+/// Whether the task is marked as lost, or has ended while its instance could not report that.
 fn is_lost(state: &State, task: &Task) -> bool {
     let instance = state.instance(&task.instance).unwrap();
-    instance.incarnation > task.incarnation
+    task.lost_at.is_some() || !task.holds_resources() && !instance.connected
 }
 
 pub(crate) fn planned_change() -> impl Strategy<Value = PlannedChange> {

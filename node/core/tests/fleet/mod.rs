@@ -146,7 +146,7 @@ impl Fleet {
     /// Creates a fleet with `memory_mib` per instance. With little memory, some tasks cannot be placed.
     pub(crate) fn new(memory_mib: u64) -> Self {
         let mut fleet = Self {
-            state: State::default(),
+            state: State::at_version(quorate_core::StateVersion::NEWEST),
             now: Millis(1000),
             mint: IdGenerator::counting(0),
             deployments: 0,

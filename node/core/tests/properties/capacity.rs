@@ -116,7 +116,7 @@ proptest! {
 /// A queue that exceeds one step is still placed in order, and each task only once.
 #[test]
 fn a_long_queue_is_placed_step_by_step() {
-    let mut state = State::default();
+    let mut state = State::at_version(quorate_core::StateVersion::NEWEST);
     next(&mut state, &world::beginning());
     let fargate = ProviderName::fargate();
     let ids: Vec<TaskId> = (1000..1120).rev().map(TaskId::from_u128).collect();

@@ -13,7 +13,7 @@ proptest! {
 
     #[test]
     fn a_reader_knows_all_that_is(log in world::log()) {
-        let (mut state, mut reader) = (State::default(), Reader::default());
+        let (mut state, mut reader) = (State::at_version(quorate_core::StateVersion::NEWEST), Reader::default());
         for entry in log.iter().flat_map(one_by_one) {
             let applied = next(&mut state, &entry);
             reader.consume(&applied.events, &state);
@@ -27,8 +27,8 @@ proptest! {
         let events_of = |state: &mut State, log: &[Entry]| -> Vec<_> {
             log.iter().flat_map(|entry| next(state, entry).events).collect()
         };
-        let whole = events_of(&mut State::default(), &log);
-        let mut halves = events_of(&mut State::default(), &log[..cut]);
+        let whole = events_of(&mut State::at_version(quorate_core::StateVersion::NEWEST), &log);
+        let mut halves = events_of(&mut State::at_version(quorate_core::StateVersion::NEWEST), &log[..cut]);
         let mut bytes = Vec::new();
         snapshot::write(&after(&log[..cut]), &mut bytes).unwrap();
         let mut late = snapshot::read(&mut bytes.as_slice()).unwrap();

@@ -34,6 +34,7 @@ proptest! {
         let pool = provider.and_then(|name| Pool::of(&state, &name));
         let rules = pool.map_or(rules.clone(), |pool| rules.within(pool));
         let cluster = ClusterName::default_cluster();
+        let need = with_avoided(&state, need);
         let problem = Problem { state: &state, cluster: &cluster, need: &need, group: "family:web", rules: &rules, seed, count };
         agrees(&Case { problem: &problem, expr: expr.as_ref() })?;
     }
@@ -42,6 +43,7 @@ proptest! {
     fn placement_agrees_with_a_judge_in_any_state(log in world::log(), cluster in world::cluster(), need in need(), count in 0_usize..8) {
         let state = after(&log);
         let rules = Rules::default();
+        let need = with_avoided(&state, need);
         let problem = Problem { state: &state, cluster: &cluster, need: &need, group: "family:web", rules: &rules, seed: 0, count };
         agrees(&Case { problem: &problem, expr: None })?;
     }
@@ -49,7 +51,7 @@ proptest! {
 
 /// Builds many instances, most with a task of the group, so that the levels are too large to be sorted.
 fn large_cluster(sizes: &[u64], mates: &[bool]) -> State {
-    let mut state = State::default();
+    let mut state = State::at_version(quorate_core::StateVersion::NEWEST);
     next(&mut state, &world::beginning());
     for (number, memory_mib) in (100..).zip(sizes) {
         let mut new = world::plain(number);
@@ -185,6 +187,26 @@ pub(crate) fn need() -> impl Strategy<Value = Need> {
         attributes,
         ..Need::default()
     })
+}
+
+/// Adds the instances that the tasks of `web:1` avoid, as a real launch does.
+fn with_avoided(state: &State, need: Need) -> Need {
+    let avoided = state
+        .definition(&"web:1".parse().unwrap())
+        .map(|definition| {
+            Need::of(
+                state,
+                &ClusterName::default_cluster(),
+                definition,
+                &Default::default(),
+                &Default::default(),
+            )
+            .avoided
+        });
+    Need {
+        avoided: avoided.unwrap_or_default(),
+        ..need
+    }
 }
 
 /// Checks that `apply` accepts the placed tasks.

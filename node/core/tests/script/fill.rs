@@ -82,7 +82,7 @@ pub(crate) fn command(mut command: Value) -> Value {
         "Observe" => observe(body),
         "RecordNode" => fill(
             body,
-            json!({"store": "d1", "peer_address": "127.0.0.1:6571", "api_address": "127.0.0.1:6570", "version": "0.1.0"}),
+            json!({"store": "d1", "peer_address": "127.0.0.1:6571", "api_address": "127.0.0.1:6570", "version": "0.1.0", "state_version": quorate_core::StateVersion::NEWEST}),
         ),
         "Composite" => body
             .as_array_mut()

@@ -3,6 +3,7 @@
 //! The steps, each on one line at the left margin; `#` begins a comment:
 //!
 //! ```text
+//! version N                      as the first step: start at this state version instead of the current one
 //! at MS apply COMMAND            one entry of one command (serde's JSON; `fill` adds what a script leaves out)
 //! at MS apply [COMMAND, ...]     one entry of several commands
 //! at MS apply request N COMMAND  an entry with request id N; by default each command gets a new id
@@ -45,7 +46,7 @@ use quorate_core::placement::{
 use quorate_core::state::{StopCode, Task, TaskStatus};
 use quorate_core::{
     Change, Command, Entry, IdGenerator, Item, Liveness, Millis, Outcome, Policy, Problem, State,
-    apply, forecast, place, reconcile, snapshot,
+    StateVersion, apply, forecast, place, reconcile, snapshot,
 };
 use serde_json::Value;
 
@@ -61,7 +62,7 @@ const OWN_REQUESTS: u128 = 1_000_000;
 /// Returns the script's text with the actual output of each step.
 pub(crate) fn run(name: &str, text: &str, seen: &mut Seen) -> String {
     let mut runner = Runner {
-        state: State::default(),
+        state: State::at_version(StateVersion::NEWEST),
         requests: OWN_REQUESTS,
         mint: IdGenerator::counting(MINTED),
         out: String::new(),
@@ -115,6 +116,10 @@ impl Runner {
                     ("plan", what) => self.plan(at, what, place),
                     (other, _) => panic!("{place}: at MS {other} is no step"),
                 }
+            }
+            "version" => {
+                self.state =
+                    State::at_version(StateVersion(rest.parse().expect("a version is a number")));
             }
             "place" => self.place(rest, seen),
             "why" => {

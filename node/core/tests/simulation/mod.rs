@@ -86,7 +86,7 @@ pub(crate) struct Simulation {
 impl Simulation {
     pub(crate) fn new(machines: &[Machine], services: &[ServiceSetup], policy: Policy) -> Self {
         let mut simulation = Self {
-            state: State::default(),
+            state: State::at_version(quorate_core::StateVersion::NEWEST),
             now: Millis(1000),
             policy,
             mint: IdGenerator::counting(0),

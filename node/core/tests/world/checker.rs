@@ -78,7 +78,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         other_replicas: _,
         unclaimed_copies: _,
         volume_block: _,
-        avoided: _,
+        avoided,
         data_home: _,
         confinement: _,
         platforms: _,
@@ -160,6 +160,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         let memory_left = has.memory_mib - load.memory_mib - memory_mib;
         let cpu_left = has.cpu_units - load.cpu_units - cpu_units;
         (
+            avoided.contains(&instance.id),
             chosen,
             load.mates,
             Reverse(memory_left),

@@ -136,7 +136,7 @@ pub(crate) fn crowd() -> impl Strategy<Value = State> {
         vec(1..=INSTANCES, 0..2),
     );
     parts.prop_map(|(instances, tasks, gone, returned, attributes, draining)| {
-        let mut state = State::default();
+        let mut state = State::at_version(quorate_core::StateVersion::NEWEST);
         next(&mut state, &beginning());
         let mut commands = Vec::new();
         let register = |new: NewInstance| Command::RegisterInstance(Box::new(new));

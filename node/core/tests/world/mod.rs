@@ -434,7 +434,7 @@ pub(crate) fn next(state: &mut State, entry: &Entry) -> Applied {
 
 /// The state after a log.
 pub(crate) fn after(log: &[Entry]) -> State {
-    let mut state = State::default();
+    let mut state = State::at_version(StateVersion::NEWEST);
     for entry in log {
         next(&mut state, entry);
     }

@@ -19,11 +19,13 @@ use super::names::Names;
 use super::respond::{Decision, Forward, Transport, decide};
 use super::tcp;
 use crate::proxy::ProxiedNames;
+use crate::shares::{Shares, Slot};
 use crate::table::{Change, Table};
 
-/// The maximum number of forwarded queries in flight. Further forwards fail at once, but cluster names are still answered.
-const FORWARDS_MAX: usize = 512;
-const CONNECTIONS_MAX: usize = 128;
+/// The forwarded queries in flight, of all tasks. Beyond its share, a task's forwards fail at once, but cluster names are still answered.
+const FORWARDS_MAX: usize = 1024;
+/// The TCP connections of all tasks. Beyond its share, a task's connections are closed.
+const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const UPSTREAM_PORT: u16 = 53;
 
@@ -148,6 +150,7 @@ impl Server {
 
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>, mut stop: watch::Receiver<()>) {
         let (mut forwards, mut buffer) = (JoinSet::new(), vec![0; DATAGRAM_BYTES]);
+        let shares = Shares::new(FORWARDS_MAX);
         let mut is_stopping = false;
         // Keep serving while forwards are pending: they hold the socket open, so the kernel still sends it a share of the queries.
         while !(is_stopping && forwards.is_empty()) {
@@ -165,9 +168,10 @@ impl Server {
             }
             let response = match self.decide(&buffer[..length], peer, Transport::Udp) {
                 Decision::Drop => None,
-                Decision::Forward(pending) if forwards.len() < FORWARDS_MAX => {
+                Decision::Forward(pending) if let Some(slot) = shares.take(peer.ip()) => {
                     let (server, socket) = (Arc::clone(&self), Arc::clone(&socket));
                     forwards.spawn(async move {
+                        let _slot = slot;
                         socket
                             .send_to(&server.forward(pending, Transport::Udp).await?, peer)
                             .await
@@ -186,12 +190,15 @@ impl Server {
 
     async fn serve_tcp(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<()>) {
         let mut connections = JoinSet::new();
+        let shares = Shares::new(CONNECTIONS_MAX);
         loop {
             tokio::select! {
                 biased;
                 Some(_) = connections.join_next() => {}
-                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, peer)) if self.is_client(peer) => drop(connections.spawn(Arc::clone(&self).serve_connection(stream, peer))),
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, peer)) if self.is_client(peer) && let Some(slot) = shares.take(peer.ip()) => {
+                        connections.spawn(Arc::clone(&self).serve_connection(stream, peer, slot));
+                    }
                     Ok(_) => {}
                     Err(_) => sleep(ACCEPT_RETRY).await,
                 },
@@ -202,7 +209,12 @@ impl Server {
         connections.join_all().await;
     }
 
-    async fn serve_connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
+    async fn serve_connection(
+        self: Arc<Self>,
+        stream: TcpStream,
+        peer: SocketAddr,
+        _slot: Slot<IpAddr>,
+    ) {
         let server = &*self;
         tcp::serve(stream, |query| async move {
             match server.decide(&query, peer, Transport::Tcp) {

@@ -31,6 +31,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("metadata-port", Shape::Number),
         Key::new("task-mtu", Shape::Number),
         Key::new("task-open-files", Shape::Number),
+        Key::new("task-processes", Shape::Number),
         Key::new("proxy-threads", Shape::Number),
         Key::with_flag("gpus", "--gpu", Shape::Texts),
         Key::with_flag("reserved-ports", "--reserved-port", Shape::Numbers),
@@ -96,7 +97,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     memory: Option<String>,
-    /// Memory to keep for the system, in MiB. It is subtracted from --memory [default: 0]
+    /// Memory that tasks cannot use, in MiB. It is subtracted from the memory on offer [default: a tenth of the machine's memory, between 256 and 2048]
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_memory: Option<String>,
@@ -141,6 +142,10 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     task_open_files: Option<String>,
+    /// Limit on the processes and threads of one task. 0 means no limit [default: a quarter of what the kernel allows]
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_processes: Option<String>,
     /// Disk space for buffering container output until the nodes have received it, in MiB [default: 512]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]

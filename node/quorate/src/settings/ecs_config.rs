@@ -197,7 +197,7 @@ mod tests {
                 config.reserved_memory,
                 config.reserved_ports
             ),
-            ("prod", 256, vec![53, 22, 80])
+            ("prod", Some(256), vec![53, 22, 80])
         );
         assert_eq!(Vec::from_iter(config.attributes.values()), ["1,2", "own"]);
         assert_eq!(

@@ -49,12 +49,29 @@ fn challenge_type(order: &Order) -> ChallengeType {
     }
 }
 
+/// Leaves out the names that a wildcard among them covers, because Let's Encrypt refuses such an order.
+fn without_covered(names: &[String]) -> Vec<String> {
+    let is_covered = |name: &str| {
+        name.split_once('.')
+            .is_some_and(|(label, parent)| label != "*" && names.contains(&format!("*.{parent}")))
+    };
+    names
+        .iter()
+        .filter(|name| !is_covered(name))
+        .cloned()
+        .collect()
+}
+
 /// Creates the order, and returns the challenges that the proxies have to answer.
 pub(super) async fn place(keychain: &Keychain, order: &Order) -> Progress {
     let pause = Pause::default();
     let work = async {
         let account = account(keychain, order, &pause).await?;
-        let names = Vec::from_iter(order.names.iter().cloned().map(Identifier::Dns));
+        let names = Vec::from_iter(
+            without_covered(&order.names)
+                .into_iter()
+                .map(Identifier::Dns),
+        );
         let mut placed = account.new_order(&NewOrder::new(&names)).await?;
         let (mut authorizations, mut tokens, mut dns_values) =
             (placed.authorizations(), Vec::new(), Vec::new());
@@ -99,7 +116,7 @@ pub(super) async fn finish(keychain: &Keychain, order: &Order, url: String) -> P
         );
         let key = key?;
         let mut placed = account(keychain, order, &pause).await?.order(url).await?;
-        let request = key.signing_request(&order.names)?;
+        let request = key.signing_request(&without_covered(&order.names))?;
         // The certificate may exist by now, and a new order would count as a duplicate.
         let mut pauses = RETRY_PAUSES_MS.into_iter();
         loop {
@@ -293,6 +310,22 @@ async fn find_account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outc
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_under_a_wildcard_is_not_ordered() {
+        let names = [
+            "*.a.test",
+            "www.a.test",
+            "a.test",
+            "x.y.a.test",
+            "*.y.a.test",
+        ]
+        .map(str::to_owned);
+        assert_eq!(
+            without_covered(&names),
+            ["*.a.test", "a.test", "*.y.a.test"]
+        );
+    }
 
     #[test]
     fn an_error_asks_for_a_pause_in_seconds_or_by_date() {

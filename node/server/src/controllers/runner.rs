@@ -116,14 +116,16 @@ impl Runner {
             let query = self
                 .executor
                 .with_context(&state, |cx| controller.query(cx, uptime_ms));
+            let reads_metrics = !query.series.is_empty();
             let observed = Observations {
                 uptime_ms,
                 finished: calls.results(term),
                 ..self.observe(query, trust).await
             };
-            let step = self
-                .executor
-                .with_context(&state, |cx| controller.reconcile(cx, observed, &mut mint));
+            let step;
+            (controller, mint, step) = self
+                .reconcile((controller, mint), &state, observed, reads_metrics)
+                .await;
             histogram!("quorate_controller_pass_seconds", "controller" => C::NAME)
                 .record(began.elapsed());
             let Step {
@@ -157,6 +159,27 @@ impl Runner {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Runs one pass. A pass that evaluates users' metric expressions runs on a blocking thread, so that it delays no API call.
+    async fn reconcile<C: Controller>(
+        &self,
+        (mut controller, mut mint): (C, quorate_core::IdGenerator),
+        state: &Arc<State>,
+        observed: Observations,
+        reads_metrics: bool,
+    ) -> (C, quorate_core::IdGenerator, Step) {
+        let (executor, state) = (self.executor.clone(), Arc::clone(state));
+        let pass = move || {
+            let step =
+                executor.with_context(&state, |cx| controller.reconcile(cx, observed, &mut mint));
+            (controller, mint, step)
+        };
+        if !reads_metrics {
+            return pass();
+        }
+        let done = self.consensus.spawn_blocking(pass).await;
+        done.expect("the pass has panicked, which restarts its controller")
     }
 
     /// Counts a failed proposal of a controller, and backs off for at least `gather_ms`.

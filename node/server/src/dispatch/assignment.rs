@@ -7,7 +7,7 @@ use prost::Message as _;
 use quorate_api::TaskRoles;
 use quorate_api::ecr::names::ImageName;
 use quorate_core::balancing::Alias;
-use quorate_core::documents::definition::features::ContainerFeatures;
+use quorate_core::documents::definition::features::{ContainerFeatures, STORAGE};
 use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
 use quorate_core::ids::TaskId;
 use quorate_core::state::health::steady_ms;
@@ -280,10 +280,16 @@ fn with_hosts(options_json: &str, hosts: &AliasHosts, all: &[ContainerFeatures])
 }
 
 fn task_options(state: &State, task: &Task, of_definition: &str) -> String {
-    if !TaskRoles::has_task_role(state, task) {
+    let has_role = TaskRoles::has_task_role(state, task);
+    let storage = task.overrides.object().remove(STORAGE);
+    if !has_role && storage.is_none() {
         return of_definition.to_owned();
     }
     let mut options: Map<String, Value> = serde_json::from_str(of_definition).unwrap_or_default();
+    options.extend(storage.map(|it| (STORAGE.to_owned(), it)));
+    if !has_role {
+        return Value::Object(options).to_string();
+    }
     options.insert("hasTaskRole".into(), true.into());
     let access = quorate_api::task_access::TaskAccess::of(state);
     if access.has_endpoints {

@@ -153,6 +153,7 @@ pub(crate) async fn own_status(executor: &Executor, request: StatusRequest) -> S
             .map(|security| security.plain_callers())
             .unwrap_or_default(),
         backup: executor.backup_status.borrow().clone(),
+        logs_evicted_at_ms: executor.monitor().map_or(0, |it| it.logs_evicted_at_ms()),
         has_slow_disk,
         wall_ms: wall.0,
         cluster_id: consensus.cluster_id().to_owned(),

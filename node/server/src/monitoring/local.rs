@@ -8,7 +8,9 @@ use quorate_api::logs::Retention;
 use quorate_logstore::Store;
 use quorate_proto::monitoring::node_monitoring_server::NodeMonitoring;
 use quorate_proto::monitoring::node_request::Kind;
-use quorate_proto::monitoring::{AuditQuery, NodeReply, NodeRequest, SessionFrame};
+use quorate_proto::monitoring::{
+    AuditQuery, NodeReply, NodeRequest, Series, SeriesRange, SessionFrame,
+};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -55,6 +57,10 @@ impl NodeMonitoring for NodeService {
 }
 
 impl Monitor {
+    pub(crate) fn logs_evicted_at_ms(&self) -> i64 {
+        self.store.get().map_or(0, Store::evicted_at_ms)
+    }
+
     pub(super) async fn answer(
         self: &Arc<Self>,
         request: NodeRequest,
@@ -94,6 +100,9 @@ impl Monitor {
                 reply.group_bytes = self.store.get().map(Store::group_bytes).unwrap_or_default();
             }
             Kind::AddPoints(points) => self.add_shared(&points.series),
+            Kind::Series(query) if query.ranges.iter().any(|range| !range.search.is_empty()) => {
+                reply.series = self.search_series(query.ranges).await?;
+            }
             Kind::Series(query) => reply.series = self.series.read().query(&query),
             Kind::Usage(cluster) => {
                 reply.usage = self
@@ -117,6 +126,25 @@ impl Monitor {
             Kind::Session(request) => reply.has_agent = self.sessions.pass_to_agent(request),
         }
         Ok(reply)
+    }
+
+    /// Searches on a blocking thread and without the store's lock, because a wide search takes long.
+    async fn search_series(
+        self: &Arc<Self>,
+        ranges: Vec<SeriesRange>,
+    ) -> Result<Vec<Series>, Status> {
+        let turn = Arc::clone(&self.scans)
+            .acquire_owned()
+            .await
+            .map_err(unavailable)?;
+        let this = Arc::clone(self);
+        let read = self.consensus.spawn_blocking(move || {
+            let _turn = turn;
+            let keys = this.series.read().keys_to_search(&ranges);
+            let found = quorate_api::cloudwatch::math::search::find(&keys, &ranges);
+            this.series.read().read_ranges(&ranges, &found)
+        });
+        read.await.map_err(unavailable)
     }
 
     async fn search_own_audit_log(&self, query: AuditQuery) -> Result<Vec<String>, Status> {

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::{ClusterName, Family};
 use quorate_core::state::{ServiceStatus, TaskDefinition};
-use quorate_core::table::{FAMILY, RowKey, RowValue, SECRET, Transaction};
+use quorate_core::table::{FAMILY, Row, RowKey, RowValue, SECRET, Transaction};
 use quorate_core::{Command, State, StateVersion};
 use quorate_resources::{Resource as _, cloudmap, ec2, elbv2};
-use quorate_responses::project::repository_part;
+use quorate_responses::project::{UPLOADS_PREFIX, repository_part};
 
 use crate::access::{Need, Subject, check};
 use crate::context::{Context, Intent};
@@ -24,6 +24,8 @@ use crate::records::Record;
 pub const OWNER_KEY: &str = "quorate:Owner";
 /// The condition key with the clusters whose services use a family or a task role that has no owner.
 pub const USED_BY_KEY: &str = "quorate:UsedBy";
+/// The kind of the rows of Compose projects.
+pub const PROJECT: &str = "quorate:project";
 /// The kind of the rows that reserve host names.
 pub const HOST_NAME: &str = "quorate:host-name";
 
@@ -108,11 +110,8 @@ fn replace(state: &State, key: &RowKey, value: Option<RowValue>) -> Command {
     }))
 }
 
-/// Rejects a new secret or repository under `OTHER/`, if the caller has a home cluster and `OTHER` is another cluster.
+/// Rejects a new secret or repository whose name is reserved for a cluster other than the caller's home cluster.
 pub fn check_new_names(cx: &Context<'_>, intent: &Intent) -> Result<(), Exception> {
-    // The prefixes that the CLI uses for all clusters.
-    let uploads = quorate_responses::project::UPLOADS_PREFIX.trim_end_matches('/');
-    let shared = ["compose", uploads, "launch"];
     let Intent::Change(Command::Transact(transaction)) = intent else {
         return Ok(());
     };
@@ -120,22 +119,44 @@ pub fn check_new_names(cx: &Context<'_>, intent: &Intent) -> Result<(), Exceptio
         if [SECRET, Repository::KIND].contains(&key.kind.as_str())
             && key.part.is_empty()
             && cx.state.table().get(key).is_none()
-            && let Some((prefix, _)) = key.id.split_once('/')
-            && !shared.contains(&prefix)
             && let Some(home) = home_cluster(cx)
+            && let Some(prefix) = foreign_prefix(cx.state, &key.id, &home)
         {
-            let has_prefix = |name: &ClusterName| {
-                name.as_str() == prefix || repository_part(name.as_str()) == prefix
-            };
-            if !has_prefix(&home) && cx.state.clusters().any(|it| has_prefix(&it.name)) {
-                return Err(Exception::new(
-                    Kind::AccessDenied,
-                    format!("Names under {prefix}/ are reserved for another cluster."),
-                ));
-            }
+            return Err(Exception::new(
+                Kind::AccessDenied,
+                format!("Names under {prefix}/ are reserved for another cluster."),
+            ));
         }
     }
     Ok(())
+}
+
+/// The start of `name`, if that is the name of another cluster or the prefix of another cluster's project.
+fn foreign_prefix(state: &State, name: &str, home: &ClusterName) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Project {
+        cluster: ClusterName,
+    }
+    let is_form_of = |part: &str, name: &str| name == part || repository_part(name) == part;
+    let (first, rest) = name.split_once('/')?;
+    if first == "compose" || first == UPLOADS_PREFIX.trim_end_matches('/') {
+        let second = rest.split('/').next()?;
+        let named = state
+            .table()
+            .resources(PROJECT, "")
+            .filter(|row| is_form_of(second, &row.key.id));
+        let is_foreign = named
+            .filter_map(Row::read::<Project>)
+            .any(|it| it.cluster != *home);
+        return is_foreign.then(|| format!("{first}/{second}"));
+    }
+    // `quorate launch` uses its prefix for all clusters.
+    let is_foreign = first != "launch"
+        && !is_form_of(first, home.as_str())
+        && state
+            .clusters()
+            .any(|it| is_form_of(first, it.name.as_str()));
+    is_foreign.then(|| first.to_owned())
 }
 
 /// Gives what a write creates to [its owner](of_new). The parts of a composite command were stamped one by one.

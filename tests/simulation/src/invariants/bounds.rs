@@ -122,13 +122,31 @@ fn too_few(step: &Step, one: &Decision<'_>, context: &Context<'_>) -> Option<Str
     for task in &one.stopped {
         left.remove(&task.id);
     }
-    let (count, min) = (left.len() as u64, one.after.spec.healthy_min());
+    let (count, min) = (left.len() as u64, minimum(step, one, context));
     (count < min).then(|| {
         format!(
             "the scheduler stopped the healthy tasks {:?}; {count} remain, but the minimum is {min}",
             ids(&healthy)
         )
     })
+}
+
+/// A daemon's minimum is that of the machines which were connected when the scheduler decided.
+fn minimum(step: &Step, one: &Decision<'_>, context: &Context<'_>) -> u64 {
+    let (key, spec) = (&one.before.key, &one.after.spec);
+    if spec.scheduling != Scheduling::Daemon {
+        return spec.healthy_min();
+    }
+    let disconnected = |state: &State| {
+        let instances = state.instances_in(&key.cluster);
+        instances
+            .filter(|it| it.status == InstanceStatus::Active && !it.connected)
+            .count() as u64
+    };
+    let earlier =
+        decision_states(context.timeline, &step.before, key).map(|state| disconnected(state));
+    let absent = earlier.fold(disconnected(&step.before), u64::max);
+    spec.healthy_min_of(spec.desired_count.saturating_sub(absent))
 }
 
 /// When the task was asked to stop or exited. Returns the maximum time for a task that is still running.

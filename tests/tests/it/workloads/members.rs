@@ -325,7 +325,7 @@ async fn what_is_not_applied_is_reported_once() {
     let cluster = docker_cluster(|_| {}).await;
     let ecs = cluster.any();
     let nothing = json!({"linuxParameters": {"initProcessEnabled": false}, "restartPolicy": {"enabled": false}, "links": []});
-    let definition = json!({"family": "test", "ephemeralStorage": {"sizeInGiB": 30}, "containerDefinitions": [container("app", IDLE, nothing)]});
+    let definition = json!({"family": "test", "enableFaultInjection": true, "ephemeralStorage": {"sizeInGiB": 30}, "containerDefinitions": [container("app", IDLE, nothing)]});
     ecs.call("RegisterTaskDefinition", definition).await;
     ecs.call(
         "CreateService",
@@ -338,13 +338,13 @@ async fn what_is_not_applied_is_reported_once() {
     assert_eq!(
         ecs.service("web").await["events"]
             .to_string()
-            .matches("has settings that are not applied: ephemeralStorage.")
+            .matches("has settings that are not applied: enableFaultInjection.")
             .count(),
         1
     );
     let described = Operator::of(&cluster).ok(&["task", "describe", &task]);
     assert!(
-        described.contains("notApplied:\n  - ephemeralStorage\n"),
+        described.contains("notApplied:\n  - enableFaultInjection\n"),
         "{described}"
     );
 }

@@ -4,6 +4,7 @@ mod application;
 mod engine;
 mod exec_user;
 mod images;
+mod limits;
 mod members;
 mod metadata;
 mod registry;

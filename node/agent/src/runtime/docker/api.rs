@@ -17,10 +17,10 @@ pub(super) use bollard::models::{
 };
 pub(super) use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder,
-    ExportImageOptions, InspectImageOptions, KillContainerOptionsBuilder, ListContainersOptions,
-    ListContainersOptionsBuilder, ListVolumesOptionsBuilder, LogsOptionsBuilder,
-    RemoveContainerOptionsBuilder, RemoveImageOptions, RemoveVolumeOptions, StatsOptionsBuilder,
-    StopContainerOptionsBuilder, UploadToContainerOptionsBuilder,
+    ExportImageOptions, InspectContainerOptions, InspectImageOptions, KillContainerOptionsBuilder,
+    ListContainersOptions, ListContainersOptionsBuilder, ListVolumesOptionsBuilder,
+    LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveImageOptions, RemoveVolumeOptions,
+    StatsOptionsBuilder, StopContainerOptionsBuilder, UploadToContainerOptionsBuilder,
 };
 pub(super) use bollard::{Docker as Engine, body_full, body_try_stream};
 

@@ -34,6 +34,11 @@ pub(super) struct Prepared {
     pub(super) resolver: Option<Ipv4Addr>,
     /// The limit of open files, unless the definition has one.
     pub(super) open_files: Option<i64>,
+    /// The limit on the task's processes, or 0 for none.
+    pub(super) processes: u64,
+    pub(super) oom_score: Option<i64>,
+    /// Whether the machine may have GPUs, which a container must see only if it asks for them.
+    pub(super) has_gpu_driver: bool,
     /// The engine is Docker, and the agent can read its containers' files.
     pub(super) can_read_local_logs: bool,
 }
@@ -72,6 +77,7 @@ pub(super) fn sysctls<'a>(
 }
 
 pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateBody {
+    let hides_gpus = prepared.has_gpu_driver && spec.tag.gpus.is_empty();
     let options = &spec.options;
     // A container that joins the network of the task's pause container gets its hostname, DNS and ports from there.
     let joins = matches!(spec.network, NetworkMode::Awsvpc(_)) || prepared.shares_none_network;
@@ -106,10 +112,13 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
         host_config.dns_search = non_empty(&options.dns_search_domains);
         host_config.extra_hosts = extra_hosts(&options.extra_hosts);
     }
-    let (arguments, environment): (Vec<_>, Vec<_>) = spec
+    let (arguments, mut environment): (Vec<_>, Vec<_>) = spec
         .full_environment()
         .into_iter()
         .partition(|(name, _)| name.starts_with(ARGUMENT_PREFIX));
+    if hides_gpus {
+        gpus::hide(&mut environment);
+    }
     let health_check = spec.health_check.clone().map(|mut check| {
         check.command = with_arguments(&check.command, &arguments);
         check
@@ -126,12 +135,7 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
             .then(|| vec![String::new()])),
         stop_signal: non_blank(&options.extensions.stop_signal),
         cmd: non_empty(&with_arguments(&spec.command, &arguments)),
-        env: Some(
-            environment
-                .iter()
-                .map(|(name, value)| format!("{name}={value}"))
-                .collect(),
-        ),
+        env: Some(environment.iter().map(assignment).collect()),
         open_stdin: Some(options.interactive),
         tty: Some(options.pseudo_terminal),
         exposed_ports: Some(ports.iter().map(Port::to_string).collect()),
@@ -144,6 +148,10 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
         host_config: Some(host_config),
         ..Default::default()
     }
+}
+
+fn assignment((name, value): &(String, String)) -> String {
+    format!("{name}={value}")
 }
 
 /// The word itself, or the value of the secret among `arguments` to which the word refers.
@@ -210,7 +218,11 @@ fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {
         device_requests: gpus::requests(&spec.tag.gpus),
         privileged: Some(spec.privileged),
         group_add: non_empty(&options.extensions.group_add),
-        pids_limit: options.extensions.pids_limit,
+        pids_limit: options
+            .extensions
+            .pids_limit
+            .or(limit(prepared.processes).filter(|_| prepared.cgroup_parent.is_none())),
+        oom_score_adj: prepared.oom_score,
         readonly_rootfs: Some(spec.readonly_root),
         security_opt: non_empty(&options.docker_security_options),
         ipc_mode: namespace(&task.ipc_mode),

@@ -14,7 +14,7 @@ use super::{Docker, labels};
 use super::api::{InspectImageOptions, ListContainersOptionsBuilder, failed, is_status};
 use crate::clock;
 use crate::config::PullBehavior;
-use crate::runtime::{Key, RuntimeError};
+use crate::runtime::{Key, Runtime as _, RuntimeError};
 
 /// The longest pause between cleanup rounds. A shorter `image-cleanup-age` shortens the pause.
 const ROUND_EVERY: Duration = Duration::from_secs(60);
@@ -234,17 +234,6 @@ impl Docker {
         records.remove(id);
         self.pulled_images.save(&records);
         Ok(())
-    }
-
-    fn is_disk_full(&self) -> bool {
-        let directories = self.directories();
-        let mut disks = directories
-            .iter()
-            .filter_map(|path| rustix::fs::statvfs(path).ok());
-        disks.any(|disk| {
-            let used = disk.f_blocks.saturating_sub(disk.f_bfree);
-            used * 100 > (used + disk.f_bavail) * u64::from(self.config.image_cleanup_disk_percent)
-        })
     }
 }
 

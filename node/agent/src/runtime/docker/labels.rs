@@ -21,6 +21,10 @@ const STICKY_VOLUMES: &str = "org.quorate.sticky-volumes";
 const ORDERED: &str = "org.quorate.ordered";
 pub(super) const SERVICE: &str = "org.quorate.service";
 const MULTILINE_PATTERN: &str = "org.quorate.multiline-pattern";
+/// The task's `ephemeralStorage`, if it has one.
+pub(super) const STORAGE_GIB: &str = "org.quorate.storage-gib";
+/// The memory that the whole task has reserved.
+pub(super) const RESERVED_MIB: &str = "org.quorate.reserved-mib";
 /// Set on a holder that must stay even while no container of its task runs.
 pub(super) const KEPT: &str = "org.quorate.kept";
 /// On the holder: the task's address on the task network.
@@ -59,6 +63,13 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
         (STICKY_VOLUMES, tag.sticky_volumes.join(",")),
         (ORDERED, tag.is_ordered.to_string()),
         (SERVICE, tag.service.clone()),
+        (
+            RESERVED_MIB,
+            spec.task
+                .memory_mib
+                .max(spec.task.container_memory_mib)
+                .to_string(),
+        ),
         (MULTILINE_PATTERN, tag.multiline_pattern.clone()),
         (ECS_TASK_ARN, tag.task_arn.clone()),
         (ECS_CONTAINER, tag.key.container.clone()),
@@ -66,8 +77,10 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
         (ECS_FAMILY, tag.family.clone()),
         (ECS_REVISION, tag.revision.clone()),
     ];
+    let storage_gib = spec.task.options.ephemeral_storage.size_in_gi_b;
     let user_labels = spec.labels.clone().into_iter();
     user_labels
+        .chain((storage_gib > 0).then(|| (STORAGE_GIB.to_owned(), storage_gib.to_string())))
         .chain(ours.map(|(name, value)| (name.to_owned(), value)))
         .collect()
 }

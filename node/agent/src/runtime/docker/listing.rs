@@ -152,6 +152,9 @@ impl Docker {
             return Ok(Some(ListedState::Running));
         }
         let mut exit = exit_of(&state);
+        if let Some(reason) = self.evictions.take_reason(id) {
+            exit.reason = reason;
+        }
         if output::is_wanted(&exit) {
             exit.last_output = self.last_output(id).await;
         }

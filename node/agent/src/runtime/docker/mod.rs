@@ -6,8 +6,11 @@ pub(super) mod access;
 mod api;
 mod auth;
 mod cgroup_usage;
+mod changes;
 mod create;
+mod disk_pressure;
 mod events;
+mod eviction;
 pub(super) mod fault_targets;
 mod faults;
 mod freezer;
@@ -19,6 +22,7 @@ mod images;
 mod labels;
 mod listing;
 mod marks;
+mod memory_pressure;
 mod metadata;
 mod modes;
 mod network;
@@ -27,6 +31,7 @@ mod probe_container;
 mod quiet;
 mod reference;
 mod reseed;
+mod reserves;
 mod seed;
 mod seed_record;
 mod seed_tree;
@@ -41,12 +46,13 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use quorate_proto::agent::{MachineHealth, VolumeCopy};
 use quorate_resources::copy_mark::{self, CopyMark};
-use tokio::sync::{Mutex, Notify, Semaphore};
+use tokio::sync::{Mutex, Notify, OnceCell, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -70,8 +76,6 @@ use listing::Inspected;
 use modes::Mode;
 use task_files::TaskFiles;
 
-/// The timeout for the engine's version request. A slower engine is unfit to start tasks.
-const ANSWER_WAIT: Duration = Duration::from_secs(3);
 /// The limit on concurrent container starts. More concurrency does not raise the engine's throughput, and makes the first
 /// container start about as late as the last.
 const STARTS_AT_ONCE: u32 = 4;
@@ -94,6 +98,12 @@ const CAPABILITIES: [&str; 12] = [
     "quorate.capability.volumes",
 ];
 
+/// The capabilities that need the engine's files.
+const LOCAL_CAPABILITIES: [&str; 2] = [
+    "quorate.capability.volume-backups",
+    quorate_resources::extensions::STORAGE_LIMIT_CAPABILITY,
+];
+
 /// A connection to a Docker engine.
 pub(crate) struct Docker {
     engine: Engine,
@@ -104,6 +114,9 @@ pub(crate) struct Docker {
     task_network: Option<Arc<TaskNetwork>>,
     /// Absent where a task cannot get a cgroup of its own.
     cgroups: Option<task_cgroup::Driver>,
+    /// Set once the cgroup of all tasks has been limited, to the error if that failed.
+    reserve_error: OnceCell<Option<String>>,
+    evictions: eviction::Evictions,
     task_files: TaskFiles,
     pulls: images::Pulls,
     digest_pull_failed_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
@@ -125,24 +138,12 @@ pub(crate) struct Docker {
 impl Docker {
     /// Connects to `docker-host`, else to `DOCKER_HOST`, else to the default socket. Negotiates the API version.
     pub(crate) async fn connect(config: &Config) -> Result<Self, RuntimeError> {
-        let engine = Engine::connect_with_host(&api::host(config.docker_host.as_deref()))
-            .map_err(failed("find the Docker engine"))?;
-        let engine = timeout(ANSWER_WAIT, engine.negotiate_version())
-            .await
-            .map_err(|late| RuntimeError::Docker {
-                doing: "reach the Docker engine",
-                message: late.to_string(),
-            })?;
-        let engine = engine.map_err(failed("reach the Docker engine"))?;
-        let info = Box::new(
-            engine
-                .info()
-                .await
-                .map_err(failed("reach the Docker engine"))?,
-        );
+        let (engine, info) = changes::negotiate(config).await?;
         Ok(Self {
             bridge: metadata::bridge(&engine).await,
             task_network: None,
+            reserve_error: OnceCell::new(),
+            evictions: eviction::Evictions::default(),
             cgroups: task_cgroup::Driver::of(&info),
             task_files: TaskFiles::new(config, Mode::all_of(&info).contains(&Mode::SeLinux)),
             engine,
@@ -195,6 +196,9 @@ impl Docker {
                 shares_none_network: self.shares_none_network(spec),
                 resolver: self.resolver().await,
                 open_files: self.open_files(),
+                processes: self.task_processes(),
+                oom_score: self.oom_score(spec),
+                has_gpu_driver: crate::gpus::has_driver(),
                 can_read_local_logs: self.is_local()
                     && self.info.docker_root_dir.as_ref().is_some_and(|root| {
                         std::fs::read_dir(format!("{root}/containers")).is_ok()
@@ -218,20 +222,6 @@ impl Docker {
         }
         prepared.cgroup_parent = self.create_cgroup(spec).await.map_err(cannot)?;
         Ok(prepared)
-    }
-
-    /// Creates the task's cgroup, if it has limits and cgroups are available. Idempotent.
-    async fn create_cgroup(&self, spec: &ContainerSpec) -> std::io::Result<Option<String>> {
-        let (task, setup) = (spec.tag.key.task, &spec.task);
-        let Some(driver) = self
-            .cgroups
-            .filter(|_| setup.cpu_units > 0 || setup.memory_mib > 0)
-        else {
-            return Ok(None);
-        };
-        self.task_files.create_directory(task)?;
-        driver.create(task, setup).await?;
-        Ok(Some(driver.parent(task)))
     }
 
     /// Creates the container unless it exists. Returns its id, and whether it has been started before.
@@ -308,6 +298,8 @@ impl Runtime for Docker {
             .lock()
             .await
             .retain(|id, _| entries.iter().any(|entry| entry.runtime_id == *id));
+        let tasks = entries.iter().map(|entry| entry.tag.key.task);
+        self.evictions.note_listing(&tasks.collect());
         Ok(entries)
     }
 
@@ -375,8 +367,18 @@ impl Runtime for Docker {
         tokio::select! {
             never = self.watch_events(wakeup) => never,
             never = Box::pin(self.clean_images()) => never,
+            never = Box::pin(self.relieve_disk()) => never,
+            never = Box::pin(self.relieve_memory()) => never,
             never = Box::pin(self.maintain_network()) => never,
         }
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.evictions.is_disk_full.load(Ordering::Relaxed)
+    }
+
+    fn usable_gpus(&self) -> BTreeSet<String> {
+        self.found_gpus()
     }
 
     async fn is_quiet(&self) -> bool {
@@ -413,7 +415,10 @@ impl Runtime for Docker {
         let mut health = Box::pin(self.faults()).await;
         if health.warning.is_empty() {
             let of_probes = self.task_network.as_ref().and_then(|it| it.warning());
-            health.warning = of_probes.unwrap_or_default();
+            health.warning = of_probes
+                .or_else(|| self.limit_warning())
+                .or_else(|| self.gpu_warning())
+                .unwrap_or_default();
         }
         health
     }
@@ -467,10 +472,7 @@ impl Runtime for Docker {
             .into_iter()
             .chain(files)
             .chain(cgroup)
-            .chain(
-                self.is_local()
-                    .then_some("quorate.capability.volume-backups"),
-            )
+            .chain(LOCAL_CAPABILITIES.into_iter().filter(|_| self.is_local()))
             .map(str::to_owned)
             .chain([quorate_resources::extensions::ARGUMENTS_CAPABILITY.to_owned()])
             .chain(efs)
@@ -522,6 +524,7 @@ impl Runtime for Docker {
     }
 
     async fn release(&self, task: TaskId, stage: Release) -> Result<(), RuntimeError> {
+        self.evictions.note_end(task);
         self.remove_holder(&network::name(&task)).await?;
         if !self.task_files.has_directory(task) {
             return Ok(());

@@ -1,4 +1,6 @@
-//! One cgroup for each task that has task-level `cpu` or `memory`. The engine creates the containers' cgroups below it.
+//! One cgroup for each task, below one cgroup for all tasks. The engine creates the containers' cgroups below their task's.
+//!
+//! The common parent keeps memory and processes for the machine itself, and makes CPU shares count between all tasks.
 
 use std::fs;
 use std::io;
@@ -9,11 +11,48 @@ use tokio::process::Command;
 
 use super::api::{SystemInfo, SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum};
 use crate::runtime::TaskId;
-use crate::runtime::options::TaskSetup;
 use crate::runtime::process::cgroup::{MIB, PERIOD_US, ROOT, quota_us};
 
 /// The cgroup of all tasks, under the cgroupfs driver.
 const PARENT: &str = "quorate-tasks";
+/// The cgroup of all tasks, under the systemd driver. systemd derives a slice's parent from its name.
+const PARENT_SLICE: &str = "quorate.slice";
+
+/// The limits of one cgroup. Zero means that there is no such limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub(super) memory_mib: u64,
+    /// Whether memory beyond the limit must not go to swap.
+    pub(super) denies_swap: bool,
+    pub(super) cpu_units: u64,
+    /// The weight among its siblings, in CPU units.
+    pub(super) cpu_shares: u64,
+    /// The number of processes and threads.
+    pub(super) processes: u64,
+}
+
+impl Limits {
+    /// Leaves out the limits for which the engine reports no controller.
+    pub(super) fn supported_by(self, info: &SystemInfo) -> Self {
+        let if_has =
+            |controller: Option<bool>, limit| if controller == Some(false) { 0 } else { limit };
+        Self {
+            memory_mib: if_has(info.memory_limit, self.memory_mib),
+            denies_swap: self.denies_swap && info.memory_limit != Some(false),
+            cpu_units: if_has(info.cpu_cfs_quota, self.cpu_units),
+            cpu_shares: if_has(info.cpu_shares, self.cpu_shares),
+            processes: if_has(info.pids_limit, self.processes),
+        }
+    }
+
+    /// The shares on the scale of cgroup v2, where a core weighs 100.
+    fn cpu_weight(self) -> u64 {
+        self.cpu_shares
+            .saturating_mul(100)
+            .div_ceil(1024)
+            .min(10_000)
+    }
+}
 
 /// How the engine manages cgroups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,17 +99,31 @@ impl Driver {
         }
     }
 
-    /// Creates the cgroup with its limits. Idempotent.
-    pub(super) async fn create(self, task: TaskId, setup: &TaskSetup) -> io::Result<()> {
+    /// The directory with the memory statistics of one task, or with `None` of all tasks.
+    pub(super) fn memory_directory(self, task: Option<TaskId>) -> PathBuf {
+        let of_v1 = Path::new(ROOT).join("memory");
+        let mut path = if of_v1.exists() { of_v1 } else { ROOT.into() };
         if self == Self::Systemd {
-            let slice = self.parent(task);
-            let properties = slice_properties(setup);
+            path.push(PARENT_SLICE);
+            path.extend(task.map(|task| self.parent(task)));
+        } else {
+            path.push(PARENT);
+            path.extend(task.map(|task| task.to_string()));
+        }
+        path
+    }
+
+    /// Creates the cgroup of one task, or with `None` that of all tasks. Idempotent.
+    pub(super) async fn create(self, task: Option<TaskId>, limits: Limits) -> io::Result<()> {
+        if self == Self::Systemd {
+            let slice = task.map_or_else(|| PARENT_SLICE.to_owned(), |task| self.parent(task));
+            let properties = slice_properties(limits);
             let words = ["set-property", "--runtime", &slice]
                 .into_iter()
                 .chain(properties.iter().map(String::as_str));
             return systemctl(words).await;
         }
-        for (file, value) in self.files(task, setup) {
+        for (file, value) in self.files(task, limits) {
             let path = Path::new(ROOT).join(file);
             fs::create_dir_all(path.parent().unwrap_or(&path))?;
             // The kernel has the files for swap only where it accounts swap.
@@ -84,66 +137,30 @@ impl Driver {
     }
 
     /// The files to write and their values, in order. Paths are relative to the cgroup root.
-    fn files(self, task: TaskId, setup: &TaskSetup) -> Vec<(String, String)> {
-        let (memory, quota) = (
-            setup.memory_mib.saturating_mul(MIB).to_string(),
-            quota_us(setup.cpu_units),
-        );
-        let (has_memory, has_cpu) = (setup.memory_mib > 0, setup.cpu_units > 0);
-        let controllers = || "+memory +cpu".to_owned();
-        let files = if self == Self::CgroupfsV2 {
-            [
-                (true, "cgroup.subtree_control".to_owned(), controllers()),
-                (
-                    true,
-                    format!("{PARENT}/cgroup.subtree_control"),
-                    controllers(),
-                ),
-                (has_memory, format!("{PARENT}/{task}/memory.max"), memory),
-                (
-                    has_memory,
-                    format!("{PARENT}/{task}/memory.swap.max"),
-                    "0".to_owned(),
-                ),
-                (
-                    has_cpu,
-                    format!("{PARENT}/{task}/cpu.max"),
-                    format!("{quota} {PERIOD_US}"),
-                ),
-            ]
+    fn files(self, task: Option<TaskId>, limits: Limits) -> Vec<(String, String)> {
+        let group = task.map_or_else(|| PARENT.to_owned(), |task| format!("{PARENT}/{task}"));
+        let is_v2 = self == Self::CgroupfsV2;
+        let mut files = Vec::new();
+        for (name, value) in if is_v2 {
+            v2_settings(limits)
         } else {
-            [
-                (
-                    has_memory,
-                    format!("memory/{PARENT}/{task}/memory.use_hierarchy"),
-                    "1".to_owned(),
-                ),
-                (
-                    has_memory,
-                    format!("memory/{PARENT}/{task}/memory.limit_in_bytes"),
-                    memory.clone(),
-                ),
-                (
-                    has_memory,
-                    format!("memory/{PARENT}/{task}/memory.memsw.limit_in_bytes"),
-                    memory,
-                ),
-                (
-                    has_cpu,
-                    format!("cpu/{PARENT}/{task}/cpu.cfs_period_us"),
-                    PERIOD_US.to_string(),
-                ),
-                (
-                    has_cpu,
-                    format!("cpu/{PARENT}/{task}/cpu.cfs_quota_us"),
-                    quota.to_string(),
-                ),
-            ]
-        };
-        let wanted = files
-            .into_iter()
-            .filter(|(is_wanted, file, _)| *is_wanted && !(setup.uses_swap && file.contains("sw")));
-        wanted.map(|(_, file, value)| (file, value)).collect()
+            v1_settings(limits)
+        } {
+            let controller = name.split('.').next().unwrap_or_default();
+            if is_v2 {
+                let above = [String::new(), format!("{PARENT}/")];
+                files.extend(above.map(|path| {
+                    (
+                        format!("{path}cgroup.subtree_control"),
+                        format!("+{controller}"),
+                    )
+                }));
+                files.push((format!("{group}/{name}"), value));
+            } else {
+                files.push((format!("{controller}/{group}/{name}"), value));
+            }
+        }
+        files
     }
 
     /// Removes the task's cgroup. Fails while it still contains a container's cgroup.
@@ -172,27 +189,104 @@ impl Driver {
     }
 }
 
-/// The slice's limits as systemd properties, which systemd also translates for cgroup v1.
-fn slice_properties(setup: &TaskSetup) -> Vec<String> {
-    let hundredths_of_percent = (setup.cpu_units * 10_000 / 1024).max(100);
-    let properties = [
+/// A setting's name and value.
+type Setting = (&'static str, String);
+
+fn wanted<const N: usize>(all: [(bool, &'static str, String); N]) -> Vec<Setting> {
+    let wanted = all.into_iter().filter(|(is_wanted, ..)| *is_wanted);
+    wanted.map(|(_, name, value)| (name, value)).collect()
+}
+
+fn v1_settings(limits: Limits) -> Vec<Setting> {
+    let memory = limits.memory_mib.saturating_mul(MIB).to_string();
+    wanted([
         (
-            setup.memory_mib > 0,
-            format!("MemoryMax={}M", setup.memory_mib),
+            limits.memory_mib > 0,
+            "memory.use_hierarchy",
+            "1".to_owned(),
         ),
         (
-            setup.memory_mib > 0 && !setup.uses_swap,
-            "MemorySwapMax=0".to_owned(),
+            limits.memory_mib > 0,
+            "memory.limit_in_bytes",
+            memory.clone(),
+        ),
+        (limits.denies_swap, "memory.memsw.limit_in_bytes", memory),
+        (
+            limits.cpu_units > 0,
+            "cpu.cfs_period_us",
+            PERIOD_US.to_string(),
         ),
         (
-            setup.cpu_units > 0,
-            format!("CPUQuota={}%", hundredths_of_percent.div_ceil(100)),
+            limits.cpu_units > 0,
+            "cpu.cfs_quota_us",
+            quota_us(limits.cpu_units).to_string(),
         ),
-    ];
-    properties
+        (
+            limits.cpu_shares > 0,
+            "cpu.shares",
+            limits.cpu_shares.to_string(),
+        ),
+        (
+            limits.processes > 0,
+            "pids.max",
+            limits.processes.to_string(),
+        ),
+    ])
+}
+
+fn v2_settings(limits: Limits) -> Vec<Setting> {
+    wanted([
+        (
+            limits.memory_mib > 0,
+            "memory.max",
+            limits.memory_mib.saturating_mul(MIB).to_string(),
+        ),
+        (limits.denies_swap, "memory.swap.max", "0".to_owned()),
+        (
+            limits.cpu_units > 0,
+            "cpu.max",
+            format!("{} {PERIOD_US}", quota_us(limits.cpu_units)),
+        ),
+        (
+            limits.cpu_shares > 0,
+            "cpu.weight",
+            limits.cpu_weight().to_string(),
+        ),
+        (
+            limits.processes > 0,
+            "pids.max",
+            limits.processes.to_string(),
+        ),
+    ])
+}
+
+/// The limits as systemd properties, which systemd also translates for cgroup v1.
+fn slice_properties(limits: Limits) -> Vec<String> {
+    let percent = (limits.cpu_units * 100).div_ceil(1024);
+    let settings = wanted([
+        (
+            limits.memory_mib > 0,
+            "MemoryMax",
+            format!("{}M", limits.memory_mib),
+        ),
+        (limits.denies_swap, "MemorySwapMax", "0".to_owned()),
+        (limits.cpu_units > 0, "CPUQuota", format!("{percent}%")),
+        (
+            limits.cpu_shares > 0,
+            "CPUWeight",
+            limits.cpu_weight().to_string(),
+        ),
+        (
+            true,
+            "TasksMax",
+            Some(limits.processes)
+                .filter(|it| *it > 0)
+                .map_or_else(|| "infinity".to_owned(), |it| it.to_string()),
+        ),
+    ]);
+    settings
         .into_iter()
-        .filter(|(is_wanted, _)| *is_wanted)
-        .map(|(_, property)| property)
+        .map(|(name, value)| format!("{name}={value}"))
         .collect()
 }
 
@@ -218,14 +312,16 @@ mod tests {
     #[test]
     fn each_driver_gets_the_limits_in_its_own_terms() {
         let task = TaskId::parse(&"a".repeat(32)).unwrap();
-        let setup = TaskSetup {
-            cpu_units: 256,
+        let limits = Limits {
             memory_mib: 64,
-            ..TaskSetup::default()
+            denies_swap: true,
+            cpu_units: 256,
+            cpu_shares: 256,
+            processes: 900,
         };
         let written = |driver: Driver, name: &str| {
             driver
-                .files(task, &setup)
+                .files(Some(task), limits)
                 .into_iter()
                 .find(|(file, _)| file.ends_with(name))
                 .unwrap()
@@ -240,8 +336,23 @@ mod tests {
         );
         assert_eq!(written(Driver::CgroupfsV1, "cpu.cfs_quota_us"), "25000");
         assert_eq!(
-            slice_properties(&setup),
-            ["MemoryMax=64M", "MemorySwapMax=0", "CPUQuota=25%"]
+            slice_properties(limits),
+            [
+                "MemoryMax=64M",
+                "MemorySwapMax=0",
+                "CPUQuota=25%",
+                "CPUWeight=25",
+                "TasksMax=900"
+            ]
         );
+        assert_eq!(written(Driver::CgroupfsV1, "cpu.shares"), "256");
+        assert_eq!(written(Driver::CgroupfsV2, "cpu.weight"), "25");
+        assert_eq!(written(Driver::CgroupfsV2, "pids.max"), "900");
+        let info = SystemInfo {
+            memory_limit: Some(false),
+            ..SystemInfo::default()
+        };
+        let without_memory = Driver::CgroupfsV2.files(None, limits.supported_by(&info));
+        assert!(!format!("{without_memory:?}").contains("memory"));
     }
 }

@@ -207,7 +207,7 @@ fn environment(spec: &ContainerSpec) -> BTreeMap<String, String> {
     }
     environment.extend(spec.full_environment());
     // This overrides the task definition, because the other GPUs belong to other containers.
-    if !spec.tag.gpus.is_empty() {
+    if !spec.tag.gpus.is_empty() || crate::gpus::has_driver() {
         let ids = spec.tag.gpus.join(",");
         environment.extend(VISIBLE_GPUS.map(|name| (name.to_owned(), ids.clone())));
     }

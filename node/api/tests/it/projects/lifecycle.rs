@@ -176,6 +176,27 @@ fn a_team_runs_its_project_and_another_team_cannot_touch_it() {
         let error = site.api.own("ApplyProject", request).unwrap_err();
         assert!(error.message().contains(why), "{error}");
     }
+    for (service, operation, input) in [
+        (
+            "secretsmanager",
+            "CreateSecret",
+            json!({"Name": "compose/shop/x"}),
+        ),
+        (
+            "ecr",
+            "CreateRepository",
+            json!({"repositoryName": "compose-files/shop"}),
+        ),
+    ] {
+        let error = site
+            .api
+            .call_service(service, operation, input)
+            .unwrap_err();
+        assert!(
+            error.message().contains("reserved for another cluster"),
+            "{error}"
+        );
+    }
     site.api.caller = team;
     site.apply(&down());
     assert_eq!(

@@ -25,6 +25,9 @@ pub const STICKY_LABEL: &str = "quorate.sticky";
 /// The attribute of an agent that can read `environmentFiles` and FireLens configuration from S3.
 pub const S3_CAPABILITY: &str = "ecs.capability.env-files.s3";
 
+/// The member of a definition, and of a task's overrides, that limits what the task may write.
+pub const STORAGE: &str = "ephemeralStorage";
+
 const DOCKER_OPTIONS: &str = "quorate.capability.docker-options";
 const VOLUMES: &str = "quorate.capability.volumes";
 const NAMESPACES: &str = "ecs.capability.pid-ipc-namespace-sharing";
@@ -75,12 +78,8 @@ pub const UNSUPPORTED_CONTAINER_MEMBERS: &[&str] = &["credentialSpecs"];
 /// Members of a mounted volume that have no meaning on these machines.
 pub const UNSUPPORTED_VOLUME_MEMBERS: &[&str] = &["fsxWindowsFileServerVolumeConfiguration"];
 /// Members of a task that are accepted and that no agent applies, or only if they name a role that exists.
-pub const UNAPPLIED_TASK_MEMBERS: &[&str] = &[
-    "enableFaultInjection",
-    "ephemeralStorage",
-    "executionRoleArn",
-    "taskRoleArn",
-];
+pub const UNAPPLIED_TASK_MEMBERS: &[&str] =
+    &["enableFaultInjection", "executionRoleArn", "taskRoleArn"];
 
 /// The features of one task definition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,7 +94,7 @@ pub struct Features {
     pub read_only_volumes: Vec<String>,
     /// See [`local_data`]. Empty if the definition says that it does not follow its data.
     pub local_data: Vec<String>,
-    /// `volumes`, `pidMode` and `ipcMode` as a JSON object; empty if none is set.
+    /// `volumes`, `pidMode`, `ipcMode` and `ephemeralStorage` as a JSON object; empty if none is set.
     pub task_json: String,
     /// The features of each container, in the definition's order.
     pub containers: Vec<ContainerFeatures>,
@@ -156,6 +155,13 @@ impl Features {
         let mounted: Vec<Value> = mounted.map(|volume| features.read_volume(volume)).collect();
         if !mounted.is_empty() {
             passed.insert("volumes".into(), mounted.into());
+        }
+        if let Some(storage) = document.get(STORAGE).filter(|it| is_set(it)) {
+            features.best_effort.insert(
+                STORAGE.into(),
+                Some(quorate_resources::extensions::STORAGE_LIMIT_CAPABILITY),
+            );
+            passed.insert(STORAGE.into(), storage.clone());
         }
         features.task_json = json_text(passed);
         if containers

@@ -73,8 +73,9 @@ pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: 
     }
 }
 
-/// The number of tasks that count as healthy. A disconnected instance counts as one, so that it does not use up the tasks that
-/// may be down at once. The exception is an instance that was last seen without a healthy task, while agents are reconnecting.
+/// The number of tasks that count as healthy against the service's minimum. A daemon's minimum is that of the connected instances, so
+/// the part of the minimum that falls to disconnected instances counts as met. An instance that was last seen without a healthy task
+/// counts as connected while agents are reconnecting.
 fn healthy_count(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -103,7 +104,11 @@ fn healthy_count(
         plan.look_at(settled_at);
     }
     let is_present = |id: &&InstanceId| service_view.is_connected(**id) || !eligible.contains(id);
-    (on.iter().filter(is_present).count() + absent.len()) as u64
+    let spec = &service_view.service.spec;
+    let of_connected =
+        spec.healthy_min_of(service_view.desired.saturating_sub(absent.len() as u64));
+    on.iter().filter(is_present).count() as u64
+        + service_view.healthy_min().saturating_sub(of_connected)
 }
 
 /// Sets the desired count to the number of eligible instances. The minimum and maximum depend on that count, so a step that

@@ -75,7 +75,7 @@ impl Erased {
         let own_file = unit.file_in(data_dir).canonicalize().ok();
         match settings {
             Some(file) if own_file.is_some() && file.canonicalize().ok() == own_file => {
-                delete(file)?
+                delete(file)?;
             }
             Some(file) => fs::write(file, EMPTY_SETTINGS).map_err(failed(file))?,
             None => {}

@@ -16,12 +16,13 @@ use super::{Condition, Item, Kind, Severity, span};
 const NOT_REPORTED: &str = "Its agent has not reported since the control plane was restored.";
 
 pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
-    let silence = MassSilence::of(cx.state, cx.policy, cx.now).map(|MassSilence { silent, total }| {
+    let silence = MassSilence::all(cx.state, cx.policy, cx.now).into_iter().map(|MassSilence { cluster, silent, total }| {
+        let silent = silent.len();
         let detail = format!(
             "{silent} of {total} instances fell silent together, so their tasks are not replaced. Check that agents can reach the nodes' peer \
-             port, and that the nodes' addresses have not changed. If the machines are really gone: quorate instance give-up --disconnected"
+             port, and that the nodes' addresses have not changed. If the machines are really gone: quorate instance give-up --disconnected --cluster {cluster}"
         );
-        Item::new(Kind::Fleet, "instances", Condition::problem("Silent", detail).at_least(Severity::Critical))
+        Item::new(Kind::Fleet, "instances", Condition::problem("Silent", detail).at_least(Severity::Critical)).in_cluster(&cluster)
     });
     let each = cx.state.instances().filter_map(|instance| {
         let mut condition = Some(condition(cx, instance)).filter(|it| it.needs_attention)?;
@@ -38,7 +39,6 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         .instances()
         .flat_map(|holder| newer_copies(cx, holder));
     silence
-        .into_iter()
         .chain(each)
         .chain(newer)
         .chain(cx.state.instances().filter_map(|one| duplicates(cx, one)))

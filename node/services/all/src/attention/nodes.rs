@@ -9,6 +9,9 @@ const DISK_FREE_ENOUGH: u64 = 20 << 30;
 /// A backup is overdue after two intervals plus this time, which allows for writing it.
 const BACKUP_GRACE_MS: u64 = 300_000;
 
+/// How long the deletion of logs is reported.
+const EVICTION_SHOWN_MS: u64 = 86_400_000;
+
 /// One member of the control plane.
 #[derive(Clone, Debug, Default)]
 pub struct NodeReport {
@@ -60,7 +63,9 @@ pub(super) fn items(node: &NodeReport) -> Vec<Item> {
         detail: it.detail + " Replace the file in tls-cert.",
         ..it
     });
-    let of_node = [issues, disk(status), certificate].into_iter().flatten();
+    let of_node = [issues, disk(status), evicted_logs(status), certificate]
+        .into_iter()
+        .flatten();
     let backup = status.backup.as_ref().and_then(|it| backup(it, status));
     let of_node = of_node.map(|condition| item(Kind::Node, condition));
     of_node
@@ -74,6 +79,19 @@ fn disk(status: &StatusReply) -> Option<Condition> {
         let (free, total) = (free >> 20, total >> 20);
         let detail = format!("The disk of its data directory has {free} of {total} MiB free. A node stops when this disk is full, so free some space.");
         Condition::warning("Disk filling", detail)
+    })
+}
+
+fn evicted_logs(status: &StatusReply) -> Option<Condition> {
+    let at_ms = u64::try_from(status.logs_evicted_at_ms)
+        .ok()
+        .filter(|at| *at > 0)?;
+    (status.wall_ms.saturating_sub(at_ms) < EVICTION_SHOWN_MS).then(|| {
+        Condition::problem(
+            "Logs deleted",
+            "Within the last day, the node deleted the oldest logs of its largest group before their retention had ended. \
+             Raise the node setting logs-mib, free disk space, or shorten that group's retention.",
+        )
     })
 }
 
@@ -139,6 +157,11 @@ mod tests {
             statuses(|it| it.disk_free_bytes = 1 << 29),
             ["Disk filling"]
         );
+        assert_eq!(
+            statuses(|it| it.logs_evicted_at_ms = it.wall_ms.cast_signed()),
+            ["Logs deleted"]
+        );
+        assert_eq!(statuses(|it| it.logs_evicted_at_ms = 1), [""; 0]);
         assert_eq!(statuses(|it| it.wall_ms = 102 * DAY_MS), ["Old"]);
         assert_eq!(
             statuses(|it| it.wall_ms = 350 * DAY_MS),

@@ -67,6 +67,7 @@ pub fn authorize(
     check_launches(cx, operation, input, &intent)?;
     ownership::check_new_names(cx, &intent)?;
     ownership::stamp(cx, &mut intent);
+    quorate_services_base::quotas::check_shares(cx.state, &intent)?;
     Ok(Authorized(intent))
 }
 

@@ -52,7 +52,7 @@ pub struct Project {
 }
 
 impl Resource for Project {
-    const KIND: &'static str = "quorate:project";
+    const KIND: &'static str = quorate_services_base::ownership::PROJECT;
 }
 
 /// The options and the progress of the newest version.

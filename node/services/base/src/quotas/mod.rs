@@ -2,12 +2,15 @@
 //!
 //! A quota is checked before a write is proposed, so concurrent writes can exceed it by a few.
 
+mod clusters;
+
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{Command, State};
 use quorate_responses::admin;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
+pub use self::clusters::check_shares;
 use crate::context::{Context, Intent};
 use crate::records::{Changes, Record, Resource};
 
@@ -15,6 +18,8 @@ use crate::records::{Changes, Record, Resource};
 pub(crate) const DESIRED_COUNT: &str = "ecs:desired-count";
 /// The size of all blobs together.
 pub const BLOB_MIB: &str = "quorate:blob-mib";
+/// The size of the resources that one cluster owns.
+const CLUSTER_MIB: &str = "quorate:cluster-mib";
 /// Stands for each kind of row that has no quota of its own.
 const OTHER: &str = "other";
 const VALUE_MAX: u64 = 100_000_000;
@@ -76,6 +81,7 @@ pub const QUOTAS: &[(&str, usize, &str)] = &[
     ("logs:resource-policy", 100, "Resource policies of CloudWatch Logs"),
     ("quorate:blob", 200_000, "Blobs: the layers and manifests of all images"),
     (BLOB_MIB, 102_400, "The size of all blobs, in MiB"),
+    (CLUSTER_MIB, 128, "The size of the task definitions, secrets and other resources that one ECS cluster owns, in MiB. Each item counts for 1 KiB more than its text. A node needs about four times as much memory for them"),
     ("quorate:delivery", 20_000, "Messages that wait for delivery, counted once for each recipient. Alarms and alerts may exceed this quota"),
     ("quorate:recipient", 2_000, "Subscriptions of all topics, and recipients of alerts"),
     ("route53:hostedzone", 500, "Hosted zones"),
@@ -127,7 +133,20 @@ fn used(state: &State, name: &str) -> usize {
         "ecs:task-definition" => length(&state.definitions()),
         "iam:access-key" => length(&state.access_keys()),
         BLOB_MIB => crate::blobs::used_bytes(state).div_ceil(1 << 20) as usize,
+        CLUSTER_MIB => clusters::largest_mib(state),
         kind => state.table().count(kind),
+    }
+}
+
+/// The error that the model of the operations on this kind declares.
+fn error_kind(name: &str) -> Kind {
+    match name {
+        "ecs:capacity-provider" => Kind::LimitExceeded,
+        "route53:hostedzone" => Kind::Modeled("TooManyHostedZones"),
+        "route53:record-set" => Kind::Modeled("InvalidChangeBatch"),
+        "ssm:parameter" => Kind::Modeled("ParameterLimitExceeded"),
+        _ if name.starts_with("ecs:") => Kind::Client,
+        _ => Kind::LimitExceeded,
     }
 }
 
@@ -137,17 +156,8 @@ fn check_count(state: &State, name: &str, count: usize) -> Result<(), Exception>
     if count <= max {
         return Ok(());
     }
-    // Use the error that the operation's model declares.
-    let kind = match name {
-        "ecs:capacity-provider" => Kind::LimitExceeded,
-        "route53:hostedzone" => Kind::Modeled("TooManyHostedZones"),
-        "route53:record-set" => Kind::Modeled("InvalidChangeBatch"),
-        "ssm:parameter" => Kind::Modeled("ParameterLimitExceeded"),
-        _ if name.starts_with("ecs:") => Kind::Client,
-        _ => Kind::LimitExceeded,
-    };
     Err(Exception::new(
-        kind,
+        error_kind(name),
         format!(
             "This would exceed the quota of {max} for {name}. An administrator can raise it: quorate quota set {quota} NUMBER"
         ),

@@ -111,7 +111,9 @@ fn check_tracking(
             "For target tracking scaling, target value must be greater than 0",
         ));
     }
-    queries::tracked_metric(configuration, resource_id)?;
+    queries::tracked_metric(configuration, resource_id)?
+        .plan
+        .check_cost()?;
     if configuration
         .custom
         .as_ref()

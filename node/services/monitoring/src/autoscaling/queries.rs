@@ -17,7 +17,7 @@ const SETTLE_S: i64 = 2;
 pub struct Query {
     /// The metric's name, or the label of the expression.
     pub name: String,
-    plan: Plan,
+    pub(super) plan: Plan,
     pub period_s: i64,
     /// The query window advances in steps of at least this many seconds.
     step_s: i64,
@@ -145,9 +145,10 @@ pub fn tracked_metric(
         predefined.trim_end_matches("HighResolution"),
         &configuration.custom,
     ) {
-        ("ECSServiceAverageCPUUtilization", None) => {
-            Ok(Query::of_service("CPUUtilization", resource_id))
-        }
+        ("ECSServiceAverageCPUUtilization", None) => Ok(Query {
+            name: "CPUUtilization".to_owned(),
+            ..Query::of_service(crate::cloudwatch::WARM_CPU, resource_id)
+        }),
         ("ECSServiceAverageMemoryUtilization", None) => {
             Ok(Query::of_service("MemoryUtilization", resource_id))
         }

@@ -204,7 +204,9 @@ fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Except
             history: Vec::new(),
         },
     };
-    check_window(Plan::single(&alarm.queries())?.period_s(), periods)?;
+    let plan = Plan::single(&alarm.queries())?;
+    plan.check_cost()?;
+    check_window(plan.period_s(), periods)?;
     Ok(alarm)
 }
 

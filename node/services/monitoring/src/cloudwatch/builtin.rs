@@ -2,16 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::State;
 use quorate_core::balancing::rows::{self, BALANCER, GROUP, RegisteredTarget, TARGET};
 use quorate_core::state::{DesiredStatus, Health, Instance, InstanceStatus, Task};
 use quorate_core::table::RowKey;
+use quorate_core::{Millis, State};
 use quorate_proto::monitoring::{Bin, Bucket, Series, TaskUsage, Traffic};
+use quorate_resources::Resource as _;
 use quorate_services_network::elbv2::rows::balancers_of;
 
 use super::metric::{self, INSIGHTS, MetricId};
+use crate::autoscaling::targets::Target;
 
 const ECS: &str = "AWS/ECS";
+/// A service's `CPUUtilization` without the tasks that are warming up. Only a service with a scalable target has this metric.
+pub const WARM_CPU: &str = "WarmCPUUtilization";
+/// How long after its start a task's CPU usage says nothing about the service's load.
+const WARM_UP_MS: u64 = 60_000;
 const ELB: &str = "AWS/ApplicationELB";
 const MIB: f64 = 1_048_576.0;
 /// A task that reserves no CPU is measured against one core.
@@ -27,6 +33,7 @@ pub struct UsageLabels<'a> {
     pub cpu_percent: f64,
     /// The memory usage, as a percentage of the task's reservation.
     pub memory_percent: f64,
+    started_at: Option<Millis>,
 }
 
 impl<'a> UsageLabels<'a> {
@@ -48,7 +55,20 @@ impl<'a> UsageLabels<'a> {
             memory_percent: 100.0 * usage.memory_bytes as f64
                 / MIB
                 / reserved(task.reserved.memory_mib, instance.registered.memory_mib),
+            started_at: task.started_at,
         })
+    }
+
+    fn counts_for_scaling(&self, state: &State, now: Millis) -> bool {
+        let target = || {
+            RowKey::new(
+                Target::KIND,
+                &format!("service/{}/{}", self.cluster, self.service),
+            )
+        };
+        self.started_at
+            .is_some_and(|at| now.since_ms(at) >= WARM_UP_MS)
+            && state.table().get(&target()).is_some()
     }
 }
 
@@ -152,6 +172,22 @@ impl Points {
             [100.0 * cpu_units / units, 100.0 * memory_bytes / MIB / mib],
             [units / 1024.0, mib / 1024.0],
         );
+        for labels in tasks
+            .iter()
+            .filter_map(|usage| UsageLabels::of(state, instance, usage))
+        {
+            if labels.counts_for_scaling(state, Millis(now_s.unsigned_abs() * 1000)) {
+                let service = [
+                    ("ClusterName", labels.cluster),
+                    ("ServiceName", labels.service),
+                ];
+                self.add(
+                    (ECS, WARM_CPU, "Percent"),
+                    &service,
+                    metric::sample(now_s, labels.cpu_percent, 1.0),
+                );
+            }
+        }
     }
 
     /// Adds what a proxy has counted for an application load balancer.
@@ -421,6 +457,7 @@ pub fn is_published(namespace: &str, name: &str) -> bool {
             "MemoryUtilization",
             "CPUReservation",
             "MemoryReservation",
+            WARM_CPU,
         ]
         .contains(&name),
         INSIGHTS => ["RunningTaskCount", "PendingTaskCount", "DesiredTaskCount"].contains(&name),

@@ -101,7 +101,7 @@ fn requested_page(request: &GetMetricDataInput) -> Result<std::ops::Range<usize>
 
 /// The results of an array share their id, so their labels have to tell them apart.
 fn label(query: &MetricQuery, series: &TimeSeries, is_array: bool) -> String {
-    let metric = series.metric.as_ref();
+    let metric = series.metric.as_deref();
     let own = match metric {
         Some(MetricId(_, name, dimensions)) if is_array => {
             Vec::from_iter(dimensions.values().chain([name]).map(String::as_str)).join(" ")

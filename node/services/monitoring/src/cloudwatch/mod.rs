@@ -19,7 +19,7 @@ use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
 pub use self::builtin::is_published;
-pub use self::builtin::{Points, UsageLabels};
+pub use self::builtin::{Points, UsageLabels, WARM_CPU};
 pub use self::series::SeriesStore;
 
 const NAME: &str = "cloudwatch";

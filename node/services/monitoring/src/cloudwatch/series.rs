@@ -6,7 +6,7 @@ use std::ops::Bound;
 use quorate_aws::exception::Exception;
 use quorate_proto::monitoring::{Bucket, Series, SeriesQuery, SeriesRange};
 
-use super::math::search::Search;
+use super::math::search;
 use super::metric::{self, BUILTIN_PREFIX, MetricId, TIERS};
 
 /// The maximum number of custom series. A series takes up to 36 KB without its bins.
@@ -18,8 +18,6 @@ const SERIES_MAX: usize = 12_000;
 const GROWTH: usize = 16;
 /// The most bins of all distributions, which take 8 bytes each. Beyond this, new samples get no percentiles.
 const BINS_MAX: usize = 8 << 20;
-/// CloudWatch's limit on the metrics that a search returns.
-const MATCHES_MAX: usize = 500;
 /// Buckets are kept this much longer than promised, because a reader's window ends a little in the past.
 const KEPT_LONGER_S: i64 = 10;
 
@@ -217,14 +215,8 @@ impl SeriesStore {
     #[must_use]
     pub fn query(&self, query: &SeriesQuery) -> Vec<Series> {
         if !query.ranges.is_empty() {
-            return query
-                .ranges
-                .iter()
-                .map(|range| {
-                    self.range(&range.key, range)
-                        .unwrap_or_else(|| self.search(range))
-                })
-                .collect();
+            let keys = self.keys_to_search(&query.ranges);
+            return self.read_ranges(&query.ranges, &search::find(&keys, &query.ranges));
         }
         let first = Bound::Excluded(query.after.as_str().max(&query.prefix));
         let found = self
@@ -250,29 +242,28 @@ impl SeriesStore {
             .collect()
     }
 
-    /// The series that the range's search finds, if it has one.
-    fn search(&self, range: &SeriesRange) -> Series {
-        let Some(search) = Search::parse(&range.search)
-            .ok()
-            .filter(|_| !range.search.is_empty())
-        else {
-            return Series::default();
-        };
-        let prefix = search.key_prefix();
-        let keys = self
-            .series
-            .range(prefix.clone()..)
-            .map(|it| it.0)
-            .take_while(|key| key.starts_with(&prefix));
-        let found =
-            keys.filter(|key| serde_json::from_str(key).is_ok_and(|id| search.matches(&id)));
-        Series {
-            matches: found
-                .take(MATCHES_MAX)
-                .filter_map(|key| self.range(key, range))
-                .collect(),
-            ..Series::default()
+    /// The keys among which the searches of `ranges` look. They are copied, so that a search needs no lock on the store.
+    #[must_use]
+    pub fn keys_to_search(&self, ranges: &[SeriesRange]) -> Vec<String> {
+        if ranges.iter().all(|range| range.search.is_empty()) {
+            return Vec::new();
         }
+        self.series.keys().cloned().collect()
+    }
+
+    /// One series for each range. `found` has the keys that each range's search has found.
+    #[must_use]
+    pub fn read_ranges(&self, ranges: &[SeriesRange], found: &[Vec<&str>]) -> Vec<Series> {
+        let read = |(range, found): (&SeriesRange, &Vec<&str>)| {
+            self.range(&range.key, range).unwrap_or_else(|| Series {
+                matches: found
+                    .iter()
+                    .filter_map(|key| self.range(key, range))
+                    .collect(),
+                ..Series::default()
+            })
+        };
+        ranges.iter().zip(found).map(read).collect()
     }
 
     fn range(&self, key: &str, range: &SeriesRange) -> Option<Series> {

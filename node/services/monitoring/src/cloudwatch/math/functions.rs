@@ -1,6 +1,7 @@
 //! The values of metric math, and the operators and functions that combine them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::expression::Operator;
 use crate::cloudwatch::metric::MetricId;
@@ -14,6 +15,10 @@ pub(super) struct Grid {
 }
 
 impl Grid {
+    pub(super) fn periods(self) -> i64 {
+        (self.end_s - self.start_s).max(0) / self.period_s.max(1)
+    }
+
     fn times(self) -> impl Iterator<Item = i64> {
         (self.start_s..self.end_s).step_by(self.period_s.max(1) as usize)
     }
@@ -23,7 +28,7 @@ impl Grid {
 #[derive(Clone, Default)]
 pub(crate) struct TimeSeries {
     /// The metric that the values come from, unless they come from several.
-    pub(crate) metric: Option<MetricId>,
+    pub(crate) metric: Option<Arc<MetricId>>,
     pub(super) grid: Grid,
     pub(crate) points: BTreeMap<i64, f64>,
 }

@@ -2,20 +2,23 @@
 //!
 //! A [`Plan`] says which samples to read, and computes the results from them.
 
+mod budget;
 mod expression;
 mod functions;
-pub(super) mod search;
+pub mod search;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_aws::exception::Exception;
 use quorate_proto::monitoring::SeriesRange;
 use quorate_resources::cloudwatch::{MetricQuery, MetricStat};
 use quorate_services_base::request::validation;
 
+use self::budget::Budget;
 use self::expression::Expression;
 pub(super) use self::functions::TimeSeries;
 use self::functions::{Grid, Value};
@@ -28,8 +31,6 @@ const PERIOD_DEFAULT_S: i64 = 60;
 const SEARCHES_MAX: usize = 5;
 /// CloudWatch's limit for the queries of an alarm.
 const SINGLE_QUERIES_MAX: usize = 20;
-/// The most periods that all steps of one evaluation may cover together, which bounds its time and memory.
-const WORK_MAX: i64 = 5_000_000;
 
 /// The times and the resolution at which samples are read.
 #[derive(Clone, Copy, Default)]
@@ -132,9 +133,7 @@ impl Plan {
                 serde_json::json!({"Id": name, "MetricStat": stat, "ReturnData": false}),
             )?);
         }
-        Self::new(&queries)?
-            .compute(&|_| Window::default(), &[])
-            .map(drop)
+        Self::new(&queries)?.check_cost()
     }
 
     /// The plan of an alarm or a scaling policy. Exactly one query returns data, and its result is one time series.
@@ -284,17 +283,32 @@ impl Plan {
         series.collect()
     }
 
+    /// Rejects a plan that is too costly to store. Each search counts as finding the most metrics, so that the check holds for any data.
+    pub fn check_cost(&self) -> Result<(), Exception> {
+        self.evaluate(&|_| Window::default(), None, Budget::STORED)
+            .map(drop)
+    }
+
     fn compute(
         &self,
         window: &dyn Fn(i64) -> Window,
         samples: &[Samples],
+    ) -> Result<Vec<(&str, Value)>, Exception> {
+        self.evaluate(window, Some(samples), Budget::EVALUATION)
+    }
+
+    fn evaluate(
+        &self,
+        window: &dyn Fn(i64) -> Window,
+        samples: Option<&[Samples]>,
+        budget: Budget,
     ) -> Result<Vec<(&str, Value)>, Exception> {
         let mut evaluation = Evaluation {
             plan: self,
             window,
             samples,
             known: BTreeMap::new(),
-            work: 0,
+            budget,
         };
         for step in &self.steps {
             let value = evaluation
@@ -349,9 +363,10 @@ impl Input {
 struct Evaluation<'p, 'a> {
     plan: &'p Plan,
     window: &'a dyn Fn(i64) -> Window,
-    samples: &'a [Samples],
+    /// `None` if the plan is only being checked.
+    samples: Option<&'a [Samples]>,
     known: BTreeMap<&'p str, Value>,
-    work: i64,
+    budget: Budget,
 }
 
 impl Evaluation<'_, '_> {
@@ -365,49 +380,52 @@ impl Evaluation<'_, '_> {
     }
 
     fn value(&mut self, expression: &Expression) -> Result<Value, String> {
-        let value = match expression {
-            Expression::Number(number) => Value::Scalar(*number),
-            Expression::Text(text) => Value::Word(text.clone()),
-            Expression::Name(name) => self
-                .known
-                .get(name.as_str())
-                .cloned()
-                .unwrap_or_else(|| Value::Word(name.clone())),
+        match expression {
+            Expression::Number(number) => Ok(Value::Scalar(*number)),
+            Expression::Text(text) => Ok(Value::Word(text.clone())),
+            Expression::Name(name) => {
+                let Some(known) = self.known.get(name.as_str()) else {
+                    return Ok(Value::Word(name.clone()));
+                };
+                self.budget.charge_operands(known.series().iter())?;
+                Ok(known.clone())
+            }
             Expression::Input(place) => self.input(*place),
             Expression::Array(items) => {
-                let items = self.values(items)?;
-                if items
-                    .iter()
-                    .any(|it| matches!(it, Value::Scalar(_) | Value::Word(_)))
-                {
-                    return Err("an array can hold only time series".to_owned());
+                let mut all = Vec::new();
+                for item in self.values(items)? {
+                    match item {
+                        Value::Series(one) => all.push(one),
+                        Value::Array(several) => all.extend(several),
+                        Value::Scalar(_) | Value::Word(_) => {
+                            return Err("an array can hold only time series".to_owned());
+                        }
+                    }
                 }
-                Value::Array(items.iter().flat_map(Value::series).cloned().collect())
+                Ok(Value::Array(all))
             }
             Expression::Binary(operator, sides) => {
-                functions::apply(*operator, &self.value(&sides[0])?, &self.value(&sides[1])?)?
+                let left = self.value(&sides[0])?;
+                let right = self.value(&sides[1])?;
+                self.budget
+                    .charge_operands(left.series().iter().chain(right.series()))?;
+                functions::apply(*operator, &left, &right)
             }
             Expression::Call(name, arguments) => {
                 match (name.as_str(), &self.values(arguments)?[..]) {
                     ("METRICS", []) => self.metrics(""),
                     ("METRICS", [Value::Word(part)]) => self.metrics(part),
                     (_, arguments) => {
-                        functions::call(name, arguments, self.grid(self.plan.period_s()))?
+                        // A function can also make a time series out of numbers.
+                        let grid = self.grid(self.plan.period_s());
+                        self.budget.charge(1, grid)?;
+                        self.budget
+                            .charge_operands(arguments.iter().flat_map(Value::series))?;
+                        functions::call(name, arguments, grid)
                     }
                 }
             }
-        };
-        let periods = value
-            .series()
-            .iter()
-            .map(|it| 1 + (it.grid.end_s - it.grid.start_s).max(0) / it.grid.period_s);
-        self.work += periods.sum::<i64>();
-        if self.work > WORK_MAX {
-            return Err(format!(
-                "the queries compute more than {WORK_MAX} values. Use a longer period or a shorter time range"
-            ));
         }
-        Ok(value)
     }
 
     fn values(&mut self, expressions: &[Expression]) -> Result<Vec<Value>, String> {
@@ -415,17 +433,19 @@ impl Evaluation<'_, '_> {
     }
 
     /// The metrics whose id contains `part`.
-    fn metrics(&self, part: &str) -> Value {
+    fn metrics(&mut self, part: &str) -> Result<Value, String> {
         let steps = self
             .plan
             .steps
             .iter()
             .filter(|it| it.is_metric && it.id.contains(part));
         let values = steps.filter_map(|it| self.known.get(it.id.as_str()));
-        Value::Array(values.flat_map(Value::series).cloned().collect())
+        let series = values.flat_map(Value::series);
+        self.budget.charge_operands(series.clone())?;
+        Ok(Value::Array(series.cloned().collect()))
     }
 
-    fn input(&self, place: usize) -> Value {
+    fn input(&mut self, place: usize) -> Result<Value, String> {
         let (input, none) = (&self.plan.inputs[place], Samples::default());
         let grid = self.grid(input.period_s);
         let series = |metric: Option<MetricId>, samples: &Samples| {
@@ -434,21 +454,33 @@ impl Evaluation<'_, '_> {
                 .iter()
                 .filter_map(|it| Some((it.time_s, input.stat.of(it)?)));
             TimeSeries {
-                metric,
+                metric: metric.map(Arc::new),
                 grid,
                 points: points.collect(),
             }
         };
-        let samples = self.samples.get(place).unwrap_or(&none);
-        match &input.id {
-            Some(id) => Value::Series(series(Some(id.clone()), samples)),
-            None => Value::Array(
-                samples
-                    .matches
-                    .iter()
-                    .map(|(key, it)| series(serde_json::from_str(key).ok(), it))
-                    .collect(),
-            ),
+        let samples = self.samples.map(|all| all.get(place).unwrap_or(&none));
+        match (&input.id, samples) {
+            (Some(id), _) => {
+                self.budget.charge(1, grid)?;
+                Ok(Value::Series(series(
+                    Some(id.clone()),
+                    samples.unwrap_or(&none),
+                )))
+            }
+            (None, Some(samples)) => {
+                self.budget.charge(samples.matches.len(), grid)?;
+                let found = samples.matches.iter();
+                Ok(Value::Array(
+                    found
+                        .map(|(key, it)| series(serde_json::from_str(key).ok(), it))
+                        .collect(),
+                ))
+            }
+            (None, None) => {
+                self.budget.charge(search::MATCHES_MAX, grid)?;
+                Ok(Value::Array(vec![series(None, &none); search::MATCHES_MAX]))
+            }
         }
     }
 }

@@ -1,9 +1,83 @@
 //! The search expressions of `SEARCH`, which select metrics by their names and dimensions.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
+
+use quorate_proto::monitoring::SeriesRange;
 
 use super::tokens::{Tokens, unexpected, unquoted};
 use crate::cloudwatch::metric::MetricId;
+
+/// CloudWatch's limit on the metrics that a search returns.
+pub(crate) const MATCHES_MAX: usize = 500;
+
+/// The keys that each range's search finds among `keys`, which are sorted. A range without a search finds none.
+#[must_use]
+pub fn find<'k>(keys: &'k [String], ranges: &[SeriesRange]) -> Vec<Vec<&'k str>> {
+    let candidates = Vec::from_iter(keys.iter().map(|_| OnceCell::new()));
+    let of_range = |range: &SeriesRange| {
+        let Some(search) = Search::parse(&range.search)
+            .ok()
+            .filter(|_| !range.search.is_empty())
+        else {
+            return Vec::new();
+        };
+        let prefix = search.key_prefix();
+        let is_match = |(key, candidate): &(&String, &OnceCell<Option<Candidate>>)| {
+            key.starts_with(&prefix)
+                && candidate
+                    .get_or_init(|| Candidate::of(key))
+                    .as_ref()
+                    .is_some_and(|it| search.matches(it))
+        };
+        let found = keys.iter().zip(&candidates).filter(is_match);
+        found
+            .take(MATCHES_MAX)
+            .map(|(key, _)| key.as_str())
+            .collect()
+    };
+    ranges.iter().map(of_range).collect()
+}
+
+/// A metric whose names have been split into words once, for all terms of all searches.
+struct Candidate {
+    id: MetricId,
+    /// The namespace, the name, and the dimensions' names and values.
+    texts: Vec<Text>,
+}
+
+struct Text {
+    /// The property under which a search can name this text. A dimension's name has none.
+    property: Option<String>,
+    exact: String,
+    /// See [`spaced`].
+    spaced: String,
+}
+
+impl Candidate {
+    fn of(key: &str) -> Option<Self> {
+        let id: MetricId = serde_json::from_str(key).ok()?;
+        let text = |property: Option<&str>, exact: &str| Text {
+            property: property.map(str::to_owned),
+            exact: exact.to_owned(),
+            spaced: spaced(exact),
+        };
+        let dimensions =
+            id.2.iter()
+                .flat_map(|(name, value)| [text(None, name), text(Some(name), value)]);
+        let names = [
+            text(Some("Namespace"), &id.0),
+            text(Some("MetricName"), &id.1),
+        ];
+        let texts = names.into_iter().chain(dimensions).collect();
+        Some(Self { id, texts })
+    }
+}
+
+/// The [`parts`] of a text, with a space before and after each part.
+fn spaced(text: &str) -> String {
+    format!(" {} ", parts(text).join(" "))
+}
 
 /// A parsed search expression.
 pub(crate) struct Search {
@@ -19,8 +93,11 @@ enum Term {
     /// `MetricName`, `Namespace` or a dimension's name, to which the words of the inner term are limited.
     In(String, Box<Self>),
     Exact(String),
-    /// The lower-case parts of a word. They match wherever they follow each other.
-    Partial(Vec<String>),
+    /// A word, whose parts match wherever they follow each other.
+    Partial {
+        joined: String,
+        spaced: String,
+    },
 }
 
 impl Search {
@@ -39,39 +116,33 @@ impl Search {
     }
 
     /// The start of the key of every metric that can match.
-    pub(crate) fn key_prefix(&self) -> String {
+    fn key_prefix(&self) -> String {
         MetricId::key_prefix(self.schema.as_ref().map_or("", |it| &it.0))
     }
 
-    pub(crate) fn matches(&self, id: &MetricId) -> bool {
+    fn matches(&self, metric: &Candidate) -> bool {
+        let id = &metric.id;
         let has_schema = |(namespace, dimensions): &(String, BTreeSet<String>)| {
             *namespace == id.0 && dimensions.iter().eq(id.2.keys())
         };
-        self.schema.as_ref().is_none_or(has_schema) && self.term.matches(id, None)
+        self.schema.as_ref().is_none_or(has_schema) && self.term.matches(metric, None)
     }
 }
 
 impl Term {
-    fn matches(&self, id: &MetricId, property: Option<&str>) -> bool {
-        let texts = || match property {
-            Some("Namespace") => vec![&id.0],
-            Some("MetricName") => vec![&id.1],
-            Some(dimension) => Vec::from_iter(id.2.get(dimension)),
-            None => [&id.0, &id.1]
-                .into_iter()
-                .chain(id.2.keys())
-                .chain(id.2.values())
-                .collect(),
-        };
+    fn matches(&self, metric: &Candidate, property: Option<&str>) -> bool {
+        let mut texts = metric
+            .texts
+            .iter()
+            .filter(|text| property.is_none() || text.property.as_deref() == property);
         match self {
-            Self::All(terms) => terms.iter().all(|it| it.matches(id, property)),
-            Self::Any(terms) => terms.iter().any(|it| it.matches(id, property)),
-            Self::Not(term) => !term.matches(id, property),
-            Self::In(property, term) => term.matches(id, Some(property)),
-            Self::Exact(text) => texts().contains(&text),
-            Self::Partial(wanted) => texts().into_iter().any(|text| {
-                let is_whole = text.eq_ignore_ascii_case(&wanted.concat());
-                is_whole || parts(text).windows(wanted.len()).any(|it| it == wanted)
+            Self::All(terms) => terms.iter().all(|it| it.matches(metric, property)),
+            Self::Any(terms) => terms.iter().any(|it| it.matches(metric, property)),
+            Self::Not(term) => !term.matches(metric, property),
+            Self::In(property, term) => term.matches(metric, Some(property)),
+            Self::Exact(wanted) => texts.any(|text| text.exact == *wanted),
+            Self::Partial { joined, spaced } => texts.any(|text| {
+                text.exact.eq_ignore_ascii_case(joined) || text.spaced.contains(spaced)
             }),
         }
     }
@@ -129,6 +200,9 @@ fn term(tokens: &mut Tokens<'_>) -> Result<Term, String> {
         token if tokens.skip("=") => Term::In(word(token), Box::new(term(tokens)?)),
         token if unquoted(token).is_some() => Term::Exact(word(token)),
         token if parts(token).is_empty() => return Err(unexpected(token)),
-        token => Term::Partial(parts(token)),
+        token => Term::Partial {
+            joined: parts(token).concat(),
+            spaced: spaced(token),
+        },
     })
 }

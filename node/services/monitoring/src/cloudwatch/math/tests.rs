@@ -18,6 +18,7 @@ fn evaluate(expression: &str) -> Result<String, String> {
     let query = |id| json!({"Id": id, "ReturnData": false, "MetricStat": {"Metric": metric(id), "Period": 60, "Stat": "Sum"}});
     let queries = json!([{"Id": "e", "Expression": expression}, query("a"), query("b")]);
     let plan = Plan::single(&serde_json::from_value::<Vec<_>>(queries).unwrap())
+        .and_then(|plan| plan.check_cost().map(|()| plan))
         .map_err(|it| it.message().to_owned())?;
     let mut store = SeriesStore::default();
     for (id, minute, value) in [
@@ -120,10 +121,41 @@ fn an_invalid_expression_is_refused_with_its_fault() {
         ),
         ("SUM(SEARCH('{a', 'Sum'))", "the search is invalid"),
         ("SUM(SEARCH('a', 'Sum', 300))", "the same Period"),
+        (
+            &format!(
+                "SUM({}SEARCH('a', 'Sum'){})",
+                "ABS(".repeat(20),
+                ")".repeat(20)
+            ),
+            "compute more than",
+        ),
         (&"(".repeat(200), "nested more than"),
         (&"a+".repeat(200), "more than 256 words"),
     ] {
         let message = evaluate(expression).unwrap_err();
         assert!(message.contains(expected), "{expression}: {message}");
     }
+}
+
+#[test]
+fn nested_arrays_are_refused_before_they_are_copied() {
+    let array = |id, of| json!({"Id": id, "ReturnData": false, "Expression": format!("[{}]", [of; 120].join(","))});
+    let metric = json!({"Metric": {"Namespace": "n", "MetricName": "m"}, "Stat": "Sum"});
+    let queries = json!([
+        {"Id": "m", "ReturnData": false, "MetricStat": metric},
+        array("a", "m"), array("b", "a"), array("c", "b"), array("d", "c"),
+        {"Id": "z", "Expression": "SUM(d)"},
+    ]);
+    let queries: Vec<MetricQuery> = serde_json::from_value(queries).unwrap();
+    let stored = Plan::single(&queries).err().unwrap();
+    let asked = Plan::new(&queries)
+        .unwrap()
+        .results(&|_| WINDOW, &[])
+        .err()
+        .unwrap();
+    assert!(
+        [stored, asked]
+            .iter()
+            .all(|it| it.message().contains("compute more than"))
+    );
 }

@@ -1,0 +1,144 @@
+//! Kills the task that is furthest above its reservation, just before the tasks together run out of memory.
+//!
+//! The kernel's own choice compares single processes, so it would spare a task that has many small processes.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::eviction::{is_running, number};
+use super::task_cgroup::Driver;
+use super::{Docker, labels};
+use crate::runtime::{RuntimeError, TaskId};
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// The time for a killed task to give up its memory, before another task is chosen.
+const SETTLE: Duration = Duration::from_secs(2);
+const CRITICAL_PERCENT: u64 = 98;
+
+struct Usage {
+    used_mib: u64,
+    reserved_mib: u64,
+    has_sticky_volume: bool,
+}
+
+/// The memory in a cgroup's `memory.stat` that the kernel cannot take back, for cgroup v1 or v2.
+fn unreclaimable_mib(stat: &str) -> u64 {
+    let bytes = |name: &str| {
+        stat.lines()
+            .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
+    };
+    let of = |v1, v2| bytes(v1).or_else(|| bytes(v2)).unwrap_or(0);
+    (of("total_rss ", "anon ") + of("total_shmem ", "shmem ")) >> 20
+}
+
+fn used_mib(cgroup: &Path) -> u64 {
+    unreclaimable_mib(&std::fs::read_to_string(cgroup.join("memory.stat")).unwrap_or_default())
+}
+
+/// A task with a sticky volume gets a lead of half the machine's memory, so that it goes last unless it is the cause.
+fn victim(tasks: &BTreeMap<TaskId, Usage>, machine_mib: u64) -> Option<TaskId> {
+    let above = tasks
+        .iter()
+        .filter(|(_, task)| task.used_mib > task.reserved_mib);
+    let score = |task: &Usage| {
+        task.used_mib - task.reserved_mib
+            + if task.has_sticky_volume {
+                0
+            } else {
+                machine_mib / 2
+            }
+    };
+    above.max_by_key(|(_, task)| score(task)).map(|(id, _)| *id)
+}
+
+impl Docker {
+    pub(super) async fn relieve_memory(&self) -> ! {
+        let Some(driver) = self.cgroups else {
+            match std::future::pending::<!>().await {}
+        };
+        let all_tasks = driver.memory_directory(None);
+        loop {
+            sleep(CHECK_EVERY).await;
+            if used_mib(&all_tasks) * 100 > self.all_tasks_mib() * CRITICAL_PERCENT {
+                if let Err(error) = Box::pin(self.evict_for_memory(driver)).await {
+                    warn!(%error, "cannot free memory; will retry");
+                }
+                sleep(SETTLE).await;
+            }
+        }
+    }
+
+    async fn evict_for_memory(&self, driver: Driver) -> Result<(), RuntimeError> {
+        let tasks = self.containers_by_task(labels::RESERVED_MIB).await?;
+        let mut usages = BTreeMap::new();
+        for (id, containers) in tasks.iter().filter(|(_, all)| all.iter().any(is_running)) {
+            let mut tags = containers
+                .iter()
+                .filter_map(|it| labels::tag(it.labels.as_ref()?));
+            let usage = Usage {
+                used_mib: used_mib(&driver.memory_directory(Some(*id))),
+                reserved_mib: number(&containers[0], labels::RESERVED_MIB).unwrap_or(0),
+                has_sticky_volume: tags.any(|tag| !tag.sticky_volumes.is_empty()),
+            };
+            usages.insert(*id, usage);
+        }
+        // The kernel may have killed a task meanwhile.
+        let is_critical = used_mib(&driver.memory_directory(None)) * 100
+            > self.all_tasks_mib() * CRITICAL_PERCENT;
+        match victim(&usages, self.machine_mib()) {
+            Some(id) if is_critical => {
+                let Usage {
+                    used_mib,
+                    reserved_mib,
+                    ..
+                } = usages[&id];
+                let why = format!(
+                    "The machine ran out of memory. This task used {used_mib} MiB, and had reserved {reserved_mib} MiB."
+                );
+                self.evict(id, &tasks[&id], &why).await
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn the_task_furthest_above_its_reservation_goes_first_and_a_sticky_task_last() {
+        let id = |number: usize| TaskId::parse(&format!("{number:032x}")).unwrap();
+        let chosen = |tasks: [(u64, u64, bool); 2]| {
+            let usages = tasks.map(|(used_mib, reserved_mib, has_sticky_volume)| Usage {
+                used_mib,
+                reserved_mib,
+                has_sticky_volume,
+            });
+            victim(&(0..).map(id).zip(usages).collect(), 1000)
+        };
+        assert_eq!(chosen([(600, 550, false), (300, 100, false)]), Some(id(1)));
+        assert_eq!(chosen([(450, 0, true), (20, 10, false)]), Some(id(1)));
+        assert_eq!(chosen([(850, 0, true), (20, 10, false)]), Some(id(0)));
+        assert_eq!(chosen([(450, 450, false), (450, 450, false)]), None);
+    }
+
+    #[test]
+    fn the_page_cache_does_not_count() {
+        assert_eq!(
+            unreclaimable_mib("anon 2097152\nfile 99999999\nshmem 1048576\n"),
+            3
+        );
+        assert_eq!(
+            unreclaimable_mib(
+                "shmem 0\ntotal_cache 99999999\ntotal_rss 2097152\ntotal_shmem 1048576\n"
+            ),
+            3
+        );
+    }
+}

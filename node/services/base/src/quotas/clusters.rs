@@ -1,0 +1,110 @@
+//! The share of each cluster, so that no team can exhaust the nodes' memory or a quota that other teams need.
+
+use std::collections::BTreeMap;
+
+use quorate_aws::exception::Exception;
+use quorate_core::ids::ClusterName;
+use quorate_core::table::{Transaction, stored_bytes};
+use quorate_core::{Command, State};
+
+use super::{CLUSTER_MIB, entry, error_kind, limit};
+use crate::context::Intent;
+use crate::ownership;
+
+/// A row may always grow by this much, because deleting a resource can begin with a note in its row.
+const FREE_GROWTH_BYTES: usize = 512;
+
+/// Rejects a write that would exceed a cluster's share. What the write creates must already have its owner.
+pub fn check_shares(state: &State, intent: &Intent) -> Result<(), Exception> {
+    match intent {
+        Intent::Change(Command::RegisterDefinition {
+            family,
+            document,
+            tags,
+            owner,
+            ..
+        }) => {
+            let owner = owner
+                .clone()
+                .or_else(|| ownership::of_family(state, family));
+            owner.map_or(Ok(()), |it| {
+                check_bytes(
+                    state,
+                    &it,
+                    stored_bytes(document, tags),
+                    "ecs:task-definition",
+                )
+            })
+        }
+        Intent::Change(Command::Transact(transaction)) => check_rows(state, transaction),
+        _ => Ok(()),
+    }
+}
+
+fn check_rows(state: &State, transaction: &Transaction) -> Result<(), Exception> {
+    let table = state.table();
+    let mut added = BTreeMap::<(&ClusterName, &str), (usize, usize)>::new();
+    for (key, value) in &transaction.puts {
+        let Some(owner) = table.owner(&key.part("")).or(value.owner.as_ref()) else {
+            continue;
+        };
+        let old = table.get(key);
+        let old_bytes = old.map_or(0, |it| {
+            stored_bytes(&it.value.body, &it.value.tags) + FREE_GROWTH_BYTES
+        });
+        let (count, bytes) = added.entry((owner, &key.kind)).or_default();
+        *count += usize::from(old.is_none() && key.part.is_empty());
+        *bytes += stored_bytes(&value.body, &value.tags).saturating_sub(old_bytes);
+    }
+    added
+        .into_iter()
+        .try_for_each(|((owner, kind), (count, bytes))| {
+            check_count(state, owner, count, kind)?;
+            check_bytes(state, owner, bytes, kind)
+        })
+}
+
+/// Where there are several clusters, one gets another resource of a kind only while it has fewer than are free.
+fn check_count(
+    state: &State,
+    owner: &ClusterName,
+    added: usize,
+    kind: &str,
+) -> Result<(), Exception> {
+    let (held, quota) = (state.table().count_of(owner, kind), limit(state, kind));
+    let free = quota.saturating_sub(state.table().count(kind));
+    if added == 0 || held < free || state.clusters().nth(1).is_none() {
+        return Ok(());
+    }
+    Err(Exception::new(
+        error_kind(kind),
+        format!(
+            "The cluster {owner} has {held} of the quota of {quota} for {kind}, and the remaining {free} are kept for other clusters. An administrator can raise it: quorate quota set {} NUMBER",
+            entry(kind).0
+        ),
+    ))
+}
+
+fn check_bytes(
+    state: &State,
+    owner: &ClusterName,
+    added: usize,
+    kind: &str,
+) -> Result<(), Exception> {
+    let mib = limit(state, CLUSTER_MIB);
+    if added == 0 || state.table().bytes_of(owner) + added <= mib.saturating_mul(1 << 20) {
+        return Ok(());
+    }
+    Err(Exception::new(
+        error_kind(kind),
+        format!(
+            "The resources of the cluster {owner} would exceed their quota of {mib} MiB. Delete old revisions of task definitions, or secrets. An administrator can raise it: quorate quota set {CLUSTER_MIB} NUMBER"
+        ),
+    ))
+}
+
+/// The usage of the cluster that has stored the most.
+pub(super) fn largest_mib(state: &State) -> usize {
+    let each = state.clusters().map(|it| state.table().bytes_of(&it.name));
+    each.max().unwrap_or(0).div_ceil(1 << 20)
+}
