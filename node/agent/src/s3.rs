@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpRequest, HttpRequestBody};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_outbound::{Client, Options};
 use tokio::time::timeout;
 
 use crate::config::{AgentError, Config};
@@ -124,16 +122,12 @@ fn credential() -> Option<AwsCredential> {
 
 /// Returns the body of the response. The S3 library's `get` needs a `Content-Length`, which an endpoint behind a proxy may not send.
 async fn send(request: HttpRequest) -> Result<Bytes, String> {
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(quorate_pki::web_client_config(&[]))
-        .https_or_http()
-        .enable_http1()
-        .build();
-    let response = Client::builder(TokioExecutor::new())
-        .build(connector)
-        .request(request)
-        .await;
-    let response = response.map_err(|error| crate::runtime::with_causes(&error))?;
+    let client = Client::new(Options {
+        tls: quorate_pki::web_client_config(&[]),
+        requires_https: false,
+        silence_limit: REQUEST_WAIT,
+    });
+    let response = client.send(request).await.map_err(|it| it.to_string())?;
     if !response.status().is_success() {
         return Err(format!("the endpoint answered {}", response.status()));
     }

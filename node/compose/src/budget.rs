@@ -103,6 +103,7 @@ mod tests {
             format!("x-copies: [{}]", "$LARGE,".repeat(5000)),
             services("env_file: copies.env"),
             list("env_file", 1000, "empty.env"),
+            list("links", 1000, "s#"),
             list("volumes", 1000, "./a#:/a#"),
             list("ports", 1000, "1-65535:1-65535"),
         ];
@@ -113,6 +114,25 @@ mod tests {
                 "{case:.60}: {error:.200}"
             );
         }
+    }
+
+    #[test]
+    fn keys_within_keys_are_refused() {
+        let text = format!("x-a: {}a: 1{}}}", "{".repeat(34), "}: 1".repeat(33));
+        let error = project(&text, &[]).err().unwrap_or_default();
+        assert!(
+            error.contains("a key cannot be a list or a mapping"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn a_hundred_services_can_extend_one_large_file() {
+        let labels = lines(200, |n| format!("label{n}: value,")).replace('\n', " ");
+        let base = services(&format!("labels: {{{labels}}}"));
+        let text = services("extends: {file: base.yaml, service: s0}");
+        let loaded = project(&text, &[("base.yaml", &base)]);
+        assert_eq!(loaded.map(|it| it.services.len()), Ok(100));
     }
 
     #[test]

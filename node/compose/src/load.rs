@@ -1,6 +1,7 @@
 //! Reads a project's files into one document: variables, `include`, `extends` and overrides.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
@@ -15,7 +16,7 @@ use super::{local_path, text_file};
 /// The maximum depth of `include` and `extends`. This limit also stops cycles.
 const NESTING_MAX: usize = 16;
 /// The keys of a service whose items each count for [`ITEM_BYTES`].
-const ITEM_LISTS: [&str; 5] = ["volumes", "tmpfs", "secrets", "configs", "ports"];
+const ITEM_LISTS: [&str; 6] = ["volumes", "tmpfs", "secrets", "configs", "ports", "links"];
 const SECTIONS: [&str; 5] = ["services", "volumes", "networks", "secrets", "configs"];
 
 pub(super) struct Loader<'a> {
@@ -86,6 +87,17 @@ fn substitute(value: &mut Value, path: &str, variables: &mut Variables) -> Resul
             .try_for_each(|(key, member)| substitute(member, &format!("{path}.{key}"), variables)),
         Value::Null | Value::Bool(_) | Value::Number(_) => Ok(()),
     }
+}
+
+/// The document of a file that `extends` names, with its variables substituted. Many services may extend one file.
+fn extended(path: &Path, variables: &mut Variables) -> Result<Option<Arc<Document>>> {
+    if !variables.extended.contains_key(path)
+        && let Some(mut document) = documents(path, variables)?.pop()
+    {
+        substitute(&mut document.value, "", variables)?;
+        variables.extended.insert(path.to_owned(), document.into());
+    }
+    Ok(variables.extended.get(path).cloned())
 }
 
 impl Loader<'_> {
@@ -224,10 +236,8 @@ impl Loader<'_> {
         let mut all = match file.map(|it| base.join(it)) {
             None => self.service((document, &other), base, variables, depth + 1),
             Some(file) => {
-                let mut document = documents(&self.directory.join(&file), variables)?
-                    .pop()
+                let document = extended(&self.directory.join(&file), variables)?
                     .ok_or_else(|| extends.error("the file is empty"))?;
-                substitute(&mut document.value, "", variables)?;
                 self.service(
                     (&document, &other),
                     &clean(&file.with_file_name("")),

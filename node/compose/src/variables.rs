@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate_responses::project::Variable;
 
 use super::budget::{Budget, VALUE_BYTES};
+use super::yaml::Document;
 
 /// The size limit for one value after substitution. It also bounds the growth of variables that refer to each other.
 const VALUE_MAX_BYTES: usize = 65_536;
@@ -24,6 +26,8 @@ pub(super) struct Variables {
     pub(super) substituted: BTreeSet<String>,
     /// The Compose files and env files that were read.
     pub(super) files: BTreeSet<PathBuf>,
+    /// The files that `extends` has read with these values.
+    pub(super) extended: BTreeMap<PathBuf, Arc<Document>>,
     pub(super) budget: Budget,
 }
 
@@ -54,7 +58,10 @@ impl Variables {
             .iter()
             .map(|it| VALUE_BYTES + it.as_os_str().len());
         self.budget.scan(size(texts) + paths.sum::<usize>())?;
-        Ok(self.clone())
+        Ok(Self {
+            extended: BTreeMap::new(),
+            ..self.clone()
+        })
     }
 
     /// Takes over what a scope of these variables has recorded.

@@ -147,6 +147,9 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, usize)>>> Loader<I> {
         self.count(MAPPING_BYTES, level)?;
         let (mut members, mut merged) = (Map::new(), Vec::new());
         while let Some(key) = self.next(level)? {
+            if key.is_array() || key.is_object() {
+                return Err(self.error("a key cannot be a list or a mapping"));
+            }
             let key = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
             if members.contains_key(&key) {
                 return Err(self.error(format!("the key {key:.64} appears twice")));

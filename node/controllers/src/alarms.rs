@@ -17,13 +17,12 @@ use quorate_services::records::{Changes, Record};
 use quorate_bugs::{Bug, is_seeded};
 use quorate_services::Context;
 
+use crate::turns::{self, Turns};
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 
 const EVERY_MS: u64 = 5000;
 /// A period is evaluated this long after its end, when the samples of every agent and proxy have reached the nodes.
 const SETTLE_S: i64 = 8;
-/// The number of older periods that may be used in place of periods without data.
-const EXTRA_PERIODS: i64 = 2;
 /// A state that SetAlarmState has set lasts at least this long.
 const HOLD_S: f64 = 10.0;
 /// With at most this many alarms, all are evaluated in every pass, which finds late samples sooner. With more, each alarm is
@@ -38,6 +37,7 @@ pub struct Alarms {
     /// The alarms whose last evaluation changed nothing, by id. Each has its row's version, and the range of seconds in which the
     /// same periods would be evaluated.
     unchanged: BTreeMap<String, (u64, Range<i64>)>,
+    turns: Turns,
 }
 
 impl Controller for Alarms {
@@ -45,6 +45,7 @@ impl Controller for Alarms {
     /// After a clock jump, the periods to evaluate would have no samples.
     const CLOCK: ClockTrust = ClockTrust::New;
     const GATHER_MS: u64 = 1000;
+    const EVALUATES_EXPRESSIONS: bool = true;
 
     fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
         let (table, now_s) = (cx.state.table(), (cx.now.0 / 1000) as i64);
@@ -57,6 +58,8 @@ impl Controller for Alarms {
                 .is_none_or(|it| it.0 != row.version)
         });
         self.evaluations = Evaluation::of(due, cx.state, cx.now);
+        self.turns
+            .select(&mut self.evaluations, |it| turns::samples(&it.ranges()));
         Query {
             series: self
                 .evaluations
@@ -119,9 +122,9 @@ impl Evaluation {
     }
 
     fn new(alarm: Record<Alarm>, place: Option<u64>, now: Millis) -> Option<Self> {
-        let plan = Plan::single(&alarm.data.queries()).ok()?;
+        let plan = alarms::plan(&alarm.data).ok()?;
         let period_s = plan.period_s();
-        let span_s = period_s * (alarm.data.condition.evaluation_periods + EXTRA_PERIODS);
+        let span_s = period_s * (alarm.data.condition.evaluation_periods + alarms::EXTRA_PERIODS);
         let (resolution_s, _) = metric::tier(period_s, span_s)?;
         // Longer periods slide by whole minutes, as in CloudWatch, so that a metric reported once a minute has a value in every period.
         let (settled_s, step_s) = (

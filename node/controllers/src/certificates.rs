@@ -1,9 +1,9 @@
 //! Issues and renews the certificates of load balancers, from the cluster's CA or an ACME directory.
 //!
-//! Only the retry backoff is kept in memory. A delay that the ACME server requests is stored in the state. If a leader fails
+//! Only the retry backoff and the advice on renewals are kept in memory. A delay that the ACME server requests is stored in the state. If a leader fails
 //! during an order, the next leader places the order again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::Exception;
 use quorate_bugs::{Bug, is_seeded};
@@ -20,6 +20,7 @@ use quorate_services::keychain::Keychain;
 use quorate_services::records::{Changes, Record};
 use quorate_services::security;
 
+use crate::renewal_advice::{Advice, Advised};
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
 /// The interval between scans. Certificates become due for renewal without any change to the table.
@@ -42,6 +43,7 @@ pub struct Certificates {
     failed: BTreeMap<String, (u64, u64)>,
     /// The directory and its roots at the last pass, and whether a listener could answer challenges. A change resets the backoff.
     setup: (Option<String>, Option<String>, bool),
+    advised: Advised,
 }
 
 /// The result of a call for a certificate.
@@ -60,6 +62,8 @@ pub enum Progress {
     },
     /// The chain in PEM, and its key.
     Issued(String, PrivateKey),
+    /// When the ACME server wants the current certificate to be renewed, if it says so.
+    Advised(Option<Advice>),
     /// A key for the cluster's CA to certify.
     Key(PrivateKey),
     /// The reason for the failure, and any delay in milliseconds that the ACME server requested.
@@ -83,7 +87,7 @@ impl Controller for Certificates {
             }
             return step;
         }
-        let orders = Order::due(cx.state, cx.now);
+        let (orders, questions) = self.orders_and_questions(cx);
         self.failed
             .retain(|id, _| orders.iter().any(|order| order.id == *id));
         if !orders.is_empty() {
@@ -131,6 +135,7 @@ impl Controller for Certificates {
                     .extend(self.or_failure(cx, &order, renewed, uptime_ms));
             }
         }
+        step.calls.extend(questions);
         let retries = self
             .failed
             .values()
@@ -144,6 +149,25 @@ impl Controller for Certificates {
 }
 
 impl Certificates {
+    /// The orders that are due or advised, and the questions to the ACME server about the other certificates.
+    fn orders_and_questions(&mut self, cx: &Context<'_>) -> (Vec<Order>, Vec<Call>) {
+        let all = Order::all(cx.state, cx.now);
+        let current = BTreeSet::from_iter(all.iter().filter_map(|(it, _)| it.current.as_deref()));
+        self.advised.retain(|it| current.contains(it));
+        let (mut orders, mut questions) = (Vec::new(), Vec::new());
+        for (order, is_due) in all {
+            let current = order.current.as_deref();
+            if is_due
+                || current.is_some_and(|it| self.advised.should_renew(it, order.valid_from, cx.now))
+            {
+                orders.push(order);
+            } else if current.is_some_and(|it| self.advised.should_ask(it, cx.now)) {
+                questions.push(Call::AskAdvice(order));
+            }
+        }
+        (orders, questions)
+    }
+
     fn advance(
         &mut self,
         cx: &Context<'_>,
@@ -175,6 +199,10 @@ impl Certificates {
                     Ok(())
                 });
                 published.inspect(|_| step.calls.push(Call::FinishOrder(order.clone(), url)))
+            }
+            Progress::Advised(advice) => {
+                let current = order.current.as_deref().unwrap_or_default();
+                return self.advised.note(current, advice, cx.now);
             }
             Progress::Issued(chain, key) => order.complete(cx.state, cx.keychain, &chain, &key),
             Progress::Key(key) => order.change(cx.state, |record| {
@@ -241,7 +269,7 @@ fn next_pause_ms(last: Option<(u64, u64)>, uptime_ms: u64) -> u64 {
 }
 
 /// An ACME server.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct AcmeDirectory {
     /// The URL of its directory.
     pub url: String,
@@ -264,12 +292,23 @@ pub struct Order {
     pub not_before: Option<Millis>,
     /// Whether validation uses dns-01 instead of http-01.
     pub uses_dns: bool,
+    /// The certificate that the ACME server has issued, in PEM.
+    pub current: Option<String>,
+    /// The start of the issued certificate's validity.
+    valid_from: Millis,
 }
 
 impl Order {
     /// The orders for all certificates that are due.
     #[must_use]
     pub fn due(state: &State, now: Millis) -> Vec<Self> {
+        let all = Self::all(state, now).into_iter();
+        all.filter_map(|(order, is_due)| is_due.then_some(order))
+            .collect()
+    }
+
+    /// The next order of each certificate that Quorate renews, and whether that order is due.
+    fn all(state: &State, now: Millis) -> Vec<(Self, bool)> {
         let order = |record: Record<Certificate>| {
             let Certificate {
                 source,
@@ -280,7 +319,7 @@ impl Order {
                 has_dns_failed,
                 ..
             } = record.data;
-            let is_current = issued.is_some_and(|one| {
+            let is_current = issued.as_ref().is_some_and(|one| {
                 let is_old = now.as_epoch_seconds() as i64
                     > one.not_after_s - (one.not_after_s - one.not_before_s) / 3;
                 !is_old
@@ -288,7 +327,6 @@ impl Order {
                         || one.ca_generation == security::Settings::of(state).generation())
             });
             let directory = match source {
-                _ if is_current => return None,
                 Source::Imported => return None,
                 Source::ClusterCa => None,
                 Source::Acme => {
@@ -299,8 +337,15 @@ impl Order {
                     })
                 }
             };
-            Some(Self {
+            let order = Self {
                 id: record.key.id,
+                current: directory
+                    .as_ref()
+                    .and(issued.as_ref())
+                    .and_then(|it| it.chain.first().cloned()),
+                valid_from: Millis(
+                    issued.map_or(0, |it| it.not_before_s.max(0).unsigned_abs() * 1000),
+                ),
                 uses_dns: directory.is_some()
                     && (has_dns_failed.is_none() || has_wildcard(&names))
                     && validation::is_complete(state, &names),
@@ -310,18 +355,10 @@ impl Order {
                     .filter(|(url, _)| directory.as_ref().is_some_and(|it| it.url == *url))
                     .map(|(_, until)| until),
                 directory,
-            })
+            };
+            Some((order, !is_current))
         };
         Record::list(state, "").filter_map(order).collect()
-    }
-
-    /// Records the account's thumbprint. Kept for programs written against 16aaf3d.
-    #[doc(hidden)]
-    pub fn begin(&self, state: &State, thumbprint: &str) -> Result<Command, Exception> {
-        self.change(state, |record| {
-            thumbprint.clone_into(&mut record.data.thumbprint);
-            Ok(())
-        })
     }
 
     /// Stores what an ACME server issued.

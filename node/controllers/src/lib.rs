@@ -24,10 +24,12 @@ pub mod experiments;
 pub mod images;
 pub mod machines;
 pub mod projects;
+pub mod renewal_advice;
 pub mod rolls;
 pub mod rules;
 pub mod schedules;
 pub mod services;
+mod turns;
 pub mod volume_jobs;
 pub mod volume_schedules;
 
@@ -51,6 +53,8 @@ pub trait Controller: Send + 'static {
     const CALLS_MAX: usize = 0;
     /// Whether the controller runs in a drill or on standby. The runner never makes [outward](Call::is_outward) calls in those modes.
     const RUNS_ON_STANDBY: bool = true;
+    /// Whether a pass evaluates users' expressions. Such a pass runs on a blocking thread, so that it delays no API call.
+    const EVALUATES_EXPRESSIONS: bool = false;
 
     /// Returns the observations that the controller needs. The runner then calls [`reconcile`](Self::reconcile) with the same state.
     fn query(&mut self, _cx: &Context<'_>, _uptime_ms: u64) -> Query {
@@ -175,6 +179,8 @@ pub enum Call {
     PlaceOrder(certificates::Order),
     /// Has an order's challenges validated, and fetches the certificate. The string is the order's URL.
     FinishOrder(certificates::Order, String),
+    /// Asks an ACME directory when a certificate should be renewed.
+    AskAdvice(certificates::Order),
     /// Generates a key for a certificate of the cluster's CA, off the controllers' thread.
     GenerateKey(certificates::Order),
     /// Sends a message to a recipient.
@@ -209,9 +215,10 @@ impl Call {
             Self::GenerateSigningKey => "signing key",
             Self::Destination(work) => work.key(),
             Self::Provider(call) => &call.key,
-            Self::PlaceOrder(order) | Self::FinishOrder(order, _) | Self::GenerateKey(order) => {
-                &order.id
-            }
+            Self::PlaceOrder(order)
+            | Self::AskAdvice(order)
+            | Self::FinishOrder(order, _)
+            | Self::GenerateKey(order) => &order.id,
         }
     }
 }
@@ -223,7 +230,7 @@ pub enum Finished {
     Http(String, Result<u16, String>),
     /// Success means that the provider has accepted the request.
     Provider(machines::ProviderCall, Result<(), String>),
-    /// The result of `PlaceOrder`, `FinishOrder` or `GenerateKey`.
+    /// The result of `PlaceOrder`, `FinishOrder`, `AskAdvice` or `GenerateKey`.
     Certificate(certificates::Order, certificates::Progress),
     /// The delivery's id and outcome.
     Delivery(String, deliveries::Outcome),

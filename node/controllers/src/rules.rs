@@ -50,6 +50,7 @@ impl Controller for Rules {
     const CLOCK: ClockTrust = ClockTrust::New;
     const GATHER_MS: u64 = 100;
     const RUNS_ON_STANDBY: bool = false;
+    const EVALUATES_EXPRESSIONS: bool = true;
 
     fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
         let revision = cx.state.table().revision();

@@ -127,6 +127,7 @@ async fn run_at_one_address(
                 keychain: Arc::clone(&keychain),
                 groups: config.scaling_groups.clone(),
                 health_port: config.health.port(),
+                adviser: controllers::acme::Adviser::default(),
             })
         },
     );

@@ -9,9 +9,6 @@ use bytes::Bytes;
 use http::header::{ACCEPT, USER_AGENT};
 use http::request::Builder;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use quorate_api::identity::provider::Provider;
 use quorate_api::outbound::Guard;
@@ -19,6 +16,7 @@ use quorate_api::records::Record;
 use quorate_api::sts::token::{Claims, DOCUMENT_BYTES_MAX, KeySet, UnverifiedToken};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{Millis, State};
+use quorate_outbound::{Client, Options};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -181,20 +179,18 @@ pub(crate) async fn send(
     }
     let url = head.uri_ref().map(ToString::to_string).unwrap_or_default();
     let exchange = async {
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(quorate_pki::web_client_config(&provider.thumbprints))
-            .https_only()
-            .enable_http1()
-            .wrap_connector(Connector(provider.is_guarded.then(|| Guard::of(state))));
+        let options = Options {
+            tls: quorate_pki::web_client_config(&provider.thumbprints),
+            requires_https: true,
+            silence_limit: REQUEST_TIMEOUT,
+        };
+        let connector = Connector(provider.is_guarded.then(|| Guard::of(state)));
         let request = head
             .header(ACCEPT, "application/json")
             .header(USER_AGENT, "quorate")
             .body(Full::new(body))?;
-        let (head, body) = Client::builder(TokioExecutor::new())
-            .build(connector)
-            .request(request)
-            .await?
-            .into_parts();
+        let client = Client::through(connector, options);
+        let (head, body) = client.send(request).await?.into_parts();
         Ok::<_, Box<dyn Error + Send + Sync>>((
             head.status,
             Limited::new(body, DOCUMENT_BYTES_MAX)
@@ -211,12 +207,7 @@ pub(crate) async fn send(
                 .unwrap_or_default()
                 .error
         )),
-        Ok(Err(error)) => {
-            let cause =
-                std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source())
-                    .last();
-            Err(format!("{url:.512}: {}", cause.unwrap_or(&*error)))
-        }
+        Ok(Err(error)) => Err(format!("{url:.512}: {error}")),
         Err(_) => Err(format!(
             "{url:.512} did not answer within {} s",
             REQUEST_TIMEOUT.as_secs()

@@ -68,6 +68,7 @@ pub mod reconciler {
             );
             let outside = Arc::new(Machine {
                 health_port: 0,
+                adviser: crate::controllers::acme::Adviser::default(),
                 executor: executor.clone(),
                 keychain,
                 groups: Default::default(),

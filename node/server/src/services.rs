@@ -45,6 +45,7 @@ impl NodeServices {
             Arc::clone(&keychain),
             |executor| {
                 Arc::new(Machine {
+                    adviser: crate::controllers::acme::Adviser::default(),
                     health_port: 0,
                     executor: executor.clone(),
                     keychain,

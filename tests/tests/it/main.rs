@@ -14,6 +14,7 @@ mod chaos_test;
 mod compatibility;
 mod conformance;
 mod corpus;
+mod costly_input;
 mod defaults;
 mod delivery;
 mod deploy;

@@ -85,6 +85,10 @@ impl monitoring::Monitoring for TestApi {
             .map_err(|error| Exception::server(error.to_string()))
     }
 
+    async fn compute(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+
     fn add_points(&self, points: Vec<Series>) -> Result<(), Exception> {
         let mut series = self.stores().series.lock();
         series.admit(&points)?;

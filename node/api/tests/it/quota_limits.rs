@@ -16,7 +16,7 @@ A quota limits how many resources of one kind the control plane stores. A call t
 Concurrent calls can exceed a quota by a few resources. Lowering a quota removes nothing.
 
 Once there are several ECS clusters, a cluster can [own](iam.md#owners) another resource of a kind only while it owns fewer than are free.
-One cluster can therefore use half of such a quota. Services, tasks and resources without an owner share their quotas without that rule.
+One cluster can therefore use half of such a quota. That includes services. Tasks, and resources without an owner, share their quotas without that rule.
 
 Limits within a single resource, such as the number of rules of a listener, are fixed. The page of each feature lists those limits.
 

@@ -100,7 +100,7 @@ async fn a_silent_body_fails_only_its_own_request() {
 #[tokio::test]
 async fn parts_are_sent_again_without_the_checksums_that_the_server_refuses() {
     let (bucket, _server) = bucket_with(Fault::RefusesChecksums, Duration::from_mins(1)).await;
-    let layer = Bytes::from(vec![7; 9 << 20]);
+    let layer = bytes::Bytes::from(vec![7; 9 << 20]);
     let open = || std::future::ready(Ok(futures::stream::iter([Ok(layer.clone())]).boxed()));
     Box::pin(bucket.write("layer", layer.len() as u64, open))
         .await

@@ -23,6 +23,7 @@ use quorate_services::autoscaling::targets::{Target, service_of, tasks_max};
 use quorate_services::cloudwatch::metric::Samples;
 use quorate_services::records::{Changes, Record};
 
+use crate::turns::{self, Turns};
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 
 const EVERY_MS: u64 = 3000;
@@ -31,6 +32,7 @@ const EVERY_MS: u64 = 3000;
 #[derive(Default)]
 pub struct Autoscaling {
     evaluation: Option<Evaluation>,
+    turns: Turns,
     /// Used only by a seeded bug, which tests enable.
     has_run: bool,
 }
@@ -39,9 +41,15 @@ impl Controller for Autoscaling {
     const NAME: &'static str = "autoscaling";
     const CLOCK: ClockTrust = ClockTrust::Full;
     const GATHER_MS: u64 = 1000;
+    const EVALUATES_EXPRESSIONS: bool = true;
 
     fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
         self.evaluation = Evaluation::of(cx.state, cx.now, cx.wall);
+        if let Some(evaluation) = &mut self.evaluation {
+            self.turns.select(&mut evaluation.targets, |(_, signals)| {
+                turns::samples(signals.iter().flat_map(|it| &it.ranges))
+            });
+        }
         Query {
             series: self
                 .evaluation

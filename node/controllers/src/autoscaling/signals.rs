@@ -5,7 +5,9 @@ use quorate_core::balancing::{TargetSpec, rows};
 use quorate_proto::monitoring::SeriesRange;
 use quorate_resources::autoscaling::{AdjustmentType, Policy};
 use quorate_resources::cloudwatch::{Alarm, AlarmState, Comparison, Statistic};
-use quorate_services::autoscaling::queries::{Query, resource_label, tracked_metric};
+use quorate_services::autoscaling::queries::{
+    Query, SCALE_IN_WINDOW_S, resource_label, tracked_metric,
+};
 use quorate_services::cloudwatch::math::Window;
 use quorate_services::cloudwatch::metric::Samples;
 
@@ -13,8 +15,6 @@ use super::decide::{Adjustment, Tracking, Triggered};
 
 /// AWS's default for ECS.
 const COOLDOWN_DEFAULT_S: u64 = 300;
-/// As on AWS, the load must be low for this long before a scale-in, whatever the cooldown is.
-const SCALE_IN_WINDOW_S: i64 = 15 * 60;
 
 /// The id of the target group that takes turns with `group` in blue/green deployments.
 fn alternate_group(targets: &[TargetSpec], group: &str) -> Option<String> {
@@ -73,6 +73,7 @@ impl Signal {
 
     pub(super) fn step(policy: &Policy, alarm: &Alarm, now: Millis) -> Option<Self> {
         policy.steps.as_ref()?;
+        quorate_services::cloudwatch::alarms::plan(alarm).ok()?;
         let query = Query::new(&alarm.queries()).ok()?;
         let window = query.window(alarm.condition.evaluation_periods + 1, now);
         Some(Self {

@@ -8,15 +8,17 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{DATE, RETRY_AFTER};
 use http::{Request, StatusCode};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeStatus, ChallengeType,
-    HttpClient, Identifier, Key, NewOrder, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier,
+    ChallengeStatus, ChallengeType, HttpClient, Identifier, Key, NewOrder, OrderStatus,
+    RetryPolicy,
 };
 use parking_lot::Mutex;
 use quorate_api::keychain::Keychain;
-use quorate_controllers::certificates::{Order, Progress};
+use quorate_controllers::certificates::{AcmeDirectory, Order, Progress};
+use quorate_controllers::renewal_advice::Advice;
+use quorate_core::Millis;
+use quorate_outbound::{Client, Options};
 use quorate_pki::PrivateKey;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -27,7 +29,7 @@ use tokio::time::{sleep, timeout};
 /// The timeout of an order. It is long, because an order that is abandoned while the CA still works on it counts against the CA's
 /// rate limits.
 const TIMEOUT: Duration = Duration::from_secs(600);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const SILENCE_LIMIT: Duration = Duration::from_secs(15);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.3).timeout(TIMEOUT);
 /// How long proxies get to learn the tokens.
 const PROPAGATION: Duration = Duration::from_secs(2);
@@ -72,7 +74,7 @@ pub(super) async fn place(keychain: &Keychain, order: &Order) -> Progress {
                 .into_iter()
                 .map(Identifier::Dns),
         );
-        let mut placed = account.new_order(&NewOrder::new(&names)).await?;
+        let mut placed = new_order(&account, &names, order, &pause).await?;
         let (mut authorizations, mut tokens, mut dns_values) =
             (placed.authorizations(), Vec::new(), Vec::new());
         while let Some(mut authorization) = authorizations.next().await.transpose()? {
@@ -104,6 +106,63 @@ pub(super) async fn place(keychain: &Keychain, order: &Order) -> Progress {
         })
     };
     with_timeout(Box::pin(work), &pause).await
+}
+
+/// Names the certificate that the order replaces, which exempts the order from rate limits (RFC 9773, section 5). A CA refuses that
+/// if it lacks the extension, or if an earlier order has named the certificate. The order is then placed without the name.
+async fn new_order(
+    account: &Account,
+    names: &[Identifier],
+    order: &Order,
+    pause: &Pause,
+) -> Outcome<instant_acme::Order> {
+    if let Some(current) = identifier(order) {
+        let renewal = NewOrder::new(names).replaces(current);
+        let placed = account.new_order(&renewal).await;
+        if placed.is_ok() || pause.lock().is_some() {
+            return Ok(placed?);
+        }
+    }
+    Ok(account.new_order(&NewOrder::new(names)).await?)
+}
+
+fn identifier(order: &Order) -> Option<CertificateIdentifier<'static>> {
+    let der = CertificateDer::from_pem_slice(order.current.as_ref()?.as_bytes()).ok()?;
+    Some(CertificateIdentifier::try_from(&der).ok()?.into_owned())
+}
+
+/// The account with which the node asks for advice, and its directory. A CA limits how often an account can be looked up.
+#[derive(Default)]
+pub(crate) struct Adviser(tokio::sync::Mutex<Option<(AcmeDirectory, Account)>>);
+
+impl Adviser {
+    async fn account(&self, keychain: &Keychain, order: &Order) -> Option<Account> {
+        let (directory, mut known) = (order.directory.as_ref()?, self.0.lock().await);
+        if known.as_ref().is_none_or(|(of, _)| of != directory) {
+            let found = account(keychain, order, &Pause::default()).await.ok()?;
+            *known = Some((directory.clone(), found));
+        }
+        known.as_ref().map(|(_, account)| account.clone())
+    }
+}
+
+/// Asks the CA when the order's current certificate should be renewed. `None` if the CA does not say.
+pub(super) async fn ask_advice(
+    adviser: &Adviser,
+    keychain: &Keychain,
+    order: &Order,
+) -> Option<Advice> {
+    let current = identifier(order)?;
+    let work = async {
+        let account = adviser.account(keychain, order).await?;
+        account.renewal_info(&current).await.ok()
+    };
+    let (info, holds_for) = timeout(TIMEOUT, Box::pin(work)).await.ok()??;
+    let window = [info.suggested_window.start, info.suggested_window.end];
+    Some(Advice {
+        window: window.map(|it| Millis(it.unix_timestamp().max(0).unsigned_abs() * 1000)),
+        holds_for_ms: holds_for.as_secs().saturating_mul(1000),
+    })
 }
 
 /// Asks the CA to validate the order at `url` and to issue its certificate.
@@ -208,22 +267,19 @@ async fn advance(
     Ok(placed.poll_certificate(&POLLING).await?)
 }
 
-/// An HTTP client that gives each request a timeout and records `Retry-After`, which the library's errors leave out.
-struct ObservedClient(Box<dyn HttpClient>, Pause);
+/// An HTTP client that records `Retry-After`, which the library's errors leave out.
+struct ObservedClient(Client<BodyWrapper<Bytes>>, Pause);
 
 impl HttpClient for ObservedClient {
     fn request(
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let (sent, pause) = (
-            timeout(REQUEST_TIMEOUT, self.0.request(request)),
-            Arc::clone(&self.1),
-        );
+        let (client, pause) = (self.0.clone(), Arc::clone(&self.1));
         Box::pin(async move {
-            let mut response = sent
-                .await
-                .map_err(|_| instant_acme::Error::Str("the directory does not answer"))??;
+            let response = client.send(request).await;
+            let response = response.map_err(|it| instant_acme::Error::Other(it.into()))?;
+            let mut response = BytesResponse::from(response);
             *pause.lock() = asked_pause_ms(&response.parts);
             // The library would mistake some server errors for malformed successes.
             if response.parts.status.is_server_error() {
@@ -280,9 +336,8 @@ async fn find_account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outc
         .directory
         .as_ref()
         .ok_or("the certificate has no ACME directory")?;
-    let connector = hyper_rustls::HttpsConnectorBuilder::new();
-    let connector = match &directory.roots {
-        None => connector.with_provider_and_native_roots(quorate_pki::provider())?,
+    let tls = match &directory.roots {
+        None => quorate_pki::web_client_config(&[]),
         Some(pem) => {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(
@@ -290,21 +345,23 @@ async fn find_account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outc
             );
             let config = ClientConfig::builder_with_provider(quorate_pki::provider())
                 .with_safe_default_protocol_versions()?;
-            connector.with_tls_config(config.with_root_certificates(roots).with_no_client_auth())
+            config.with_root_certificates(roots).with_no_client_auth()
         }
     };
-    let client =
-        Client::builder(TokioExecutor::new()).build(connector.https_only().enable_http1().build());
+    let client = Client::new(Options {
+        tls,
+        requires_https: true,
+        silence_limit: SILENCE_LIMIT,
+    });
     let der =
         PrivatePkcs8KeyDer::from(PrivateKey::from_seed(&keychain.derive("acme account")).der());
     let key = (Key::from_pkcs8_der(der.clone_key())?, der.into());
-    Ok(Account::builder_with_http(Box::new(ObservedClient(
-        Box::new(client),
-        Arc::clone(pause),
-    )))
-    .create_from_key(key, directory.url.clone())
-    .await?
-    .0)
+    Ok(
+        Account::builder_with_http(Box::new(ObservedClient(client, Arc::clone(pause))))
+            .create_from_key(key, directory.url.clone())
+            .await?
+            .0,
+    )
 }
 
 #[cfg(test)]

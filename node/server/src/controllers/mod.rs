@@ -1,7 +1,7 @@
 //! Runs the controllers while this node leads. `runner` has the loop that drives each controller, and [`Outside`] is their
 //! interface to external systems.
 
-mod acme;
+pub(crate) mod acme;
 mod calls;
 mod clock_trust;
 mod http;
@@ -56,6 +56,7 @@ pub(crate) struct Machine {
     pub(crate) keychain: Arc<Keychain>,
     pub(crate) groups: BTreeMap<String, ScalingGroup>,
     pub(crate) health_port: u16,
+    pub(crate) adviser: acme::Adviser,
 }
 
 impl Machine {
@@ -131,6 +132,10 @@ impl Outside for Machine {
                 Call::FinishOrder(order, url) => {
                     let progress = acme::finish(&self.keychain, &order, url).await;
                     Finished::Certificate(order, progress)
+                }
+                Call::AskAdvice(order) => {
+                    let advice = acme::ask_advice(&self.adviser, &self.keychain, &order).await;
+                    Finished::Certificate(order, Progress::Advised(advice))
                 }
                 Call::GenerateKey(order) => {
                     let progress = acme::generate_key(order.key_algorithm.clone())

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use metrics::{counter, histogram};
+use quorate_api::Context;
 use quorate_controllers::alarms::Alarms;
 use quorate_controllers::alerts::Alerts;
 use quorate_controllers::autoscaling::Autoscaling;
@@ -113,10 +114,9 @@ impl Runner {
             }
             let (state, began) = (self.consensus.state(), Instant::now());
             let uptime_ms = u64::try_from((began - started).as_millis()).unwrap_or(u64::MAX);
-            let query = self
-                .executor
-                .with_context(&state, |cx| controller.query(cx, uptime_ms));
-            let reads_metrics = !query.series.is_empty();
+            let ask = move |cx: &Context<'_>| (controller.query(cx, uptime_ms), controller);
+            let query;
+            (query, controller) = self.compute::<C, _>(&state, ask).await;
             let observed = Observations {
                 uptime_ms,
                 finished: calls.results(term),
@@ -124,7 +124,10 @@ impl Runner {
             };
             let step;
             (controller, mint, step) = self
-                .reconcile((controller, mint), &state, observed, reads_metrics)
+                .compute::<C, _>(&state, move |cx| {
+                    let step = controller.reconcile(cx, observed, &mut mint);
+                    (controller, mint, step)
+                })
                 .await;
             histogram!("quorate_controller_pass_seconds", "controller" => C::NAME)
                 .record(began.elapsed());
@@ -161,23 +164,17 @@ impl Runner {
         }
     }
 
-    /// Runs one pass. A pass that evaluates users' metric expressions runs on a blocking thread, so that it delays no API call.
-    async fn reconcile<C: Controller>(
+    /// Runs a part of a pass of the controller `C`.
+    async fn compute<C: Controller, T: Send + 'static>(
         &self,
-        (mut controller, mut mint): (C, quorate_core::IdGenerator),
         state: &Arc<State>,
-        observed: Observations,
-        reads_metrics: bool,
-    ) -> (C, quorate_core::IdGenerator, Step) {
-        let (executor, state) = (self.executor.clone(), Arc::clone(state));
-        let pass = move || {
-            let step =
-                executor.with_context(&state, |cx| controller.reconcile(cx, observed, &mut mint));
-            (controller, mint, step)
-        };
-        if !reads_metrics {
-            return pass();
+        work: impl FnOnce(&Context<'_>) -> T + Send + 'static,
+    ) -> T {
+        if !C::EVALUATES_EXPRESSIONS {
+            return self.executor.with_context(state, work);
         }
+        let (executor, state) = (self.executor.clone(), Arc::clone(state));
+        let pass = move || executor.with_context(&state, work);
         let done = self.consensus.spawn_blocking(pass).await;
         done.expect("the pass has panicked, which restarts its controller")
     }

@@ -164,6 +164,16 @@ impl Monitoring for AllNodes {
         })
     }
 
+    async fn compute(&self, work: Box<dyn FnOnce() + Send>) {
+        let turn = Arc::clone(&self.0.scans).acquire_owned().await;
+        let work = move || {
+            let _turn = turn;
+            work();
+        };
+        // The caller notices that its work has not finished.
+        let _ = self.0.consensus.spawn_blocking(work).await;
+    }
+
     fn add_points(&self, points: Vec<Series>) -> Result<(), Exception> {
         self.0.series.read().admit(&points)?;
         self.0.add_everywhere(points);

@@ -46,6 +46,9 @@ pub trait Monitoring: Sync {
     /// Stores a block on two nodes.
     async fn append(&self, block: Block) -> Result<(), Exception>;
 
+    /// Runs long work on a thread that serves no API call. The work has not run if the node is stopping.
+    async fn compute(&self, work: Box<dyn FnOnce() + Send>);
+
     /// Adds points to custom metrics, all or none.
     fn add_points(&self, points: Vec<Series>) -> Result<(), Exception>;
 }

@@ -149,6 +149,17 @@ impl Operation {
         }
     }
 
+    /// Moves a read whose cost its caller controls off the threads that serve the API.
+    pub const fn expensive(self) -> Self {
+        let Handler::Read(read) = self.handler else {
+            panic!("only a read can be moved");
+        };
+        Self {
+            handler: Handler::ExpensiveRead(read),
+            ..self
+        }
+    }
+
     pub const fn since(self, since: StateVersion) -> Self {
         Self { since, ..self }
     }

@@ -211,6 +211,7 @@ impl Outside for Simulated {
                     let result = self.provide(&call).await;
                     Finished::Provider(call, result)
                 }
+                Call::AskAdvice(order) => Finished::Certificate(order, Progress::Advised(None)),
                 Call::PlaceOrder(order)
                 | Call::FinishOrder(order, _)
                 | Call::GenerateKey(order) => {

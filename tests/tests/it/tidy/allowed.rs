@@ -11,6 +11,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     ("quorate-core", &["quorate-bugs", "quorate-resources"]),
     ("quorate-client", &[]),
     ("quorate-pki", &[]),
+    ("quorate-outbound", &[]),
     ("quorate-responses", &["quorate-resources"]),
     (
         "quorate-presentation",
@@ -41,6 +42,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-client",
             "quorate-dataplane",
             "quorate-logstore",
+            "quorate-outbound",
             "quorate-pki",
             "quorate-proto",
             "quorate-volumes",
@@ -62,6 +64,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         &[
             "quorate-bugs",
             "quorate-core",
+            "quorate-outbound",
             "quorate-pki",
             "quorate-proto",
             "quorate-raft",
@@ -129,6 +132,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-controllers",
             "quorate-core",
             "quorate-logstore",
+            "quorate-outbound",
             "quorate-pki",
             "quorate-proto",
             "quorate-raft",

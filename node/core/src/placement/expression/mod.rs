@@ -95,6 +95,12 @@ impl Expression {
         })))
     }
 
+    /// The size of its compiled patterns.
+    #[must_use]
+    pub fn pattern_bytes(&self) -> usize {
+        self.0.root.pattern_bytes()
+    }
+
     /// Whether the instance satisfies the expression.
     #[must_use]
     pub fn holds(&self, facts: &Facts<'_>) -> bool {
@@ -115,6 +121,15 @@ impl fmt::Debug for Expression {
 }
 
 impl Node {
+    fn pattern_bytes(&self) -> usize {
+        match self {
+            Self::Any(nodes) | Self::All(nodes) => nodes.iter().map(Self::pattern_bytes).sum(),
+            Self::Not(node) => node.pattern_bytes(),
+            Self::Term(_, Test::Matches(it) | Test::NotMatches(it)) => it.compiled_bytes(),
+            Self::Term(..) => 0,
+        }
+    }
+
     fn holds(&self, facts: &Facts<'_>) -> bool {
         match self {
             Self::Any(nodes) => nodes.iter().any(|node| node.holds(facts)),

@@ -65,6 +65,18 @@ impl Pattern {
         })
     }
 
+    /// The size of the compiled pattern, rounded up to a power of two. The time of a match grows with it.
+    pub(super) fn compiled_bytes(&self) -> usize {
+        let fits = |bytes: &usize| {
+            RegexBuilder::new(&self.text)
+                .size_limit(*bytes)
+                .build()
+                .is_ok()
+        };
+        let mut sizes = (8..PATTERN_MAX_BYTES.ilog2()).map(|power| 1 << power);
+        sizes.find(fits).unwrap_or(PATTERN_MAX_BYTES)
+    }
+
     pub(super) fn matches(&self, text: &str) -> bool {
         self.compiled.is_match(text)
     }

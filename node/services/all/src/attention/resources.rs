@@ -7,6 +7,9 @@ use quorate_services_automation::scheduler::schedules::{self, Schedule};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Record, Resource as _};
 use quorate_services_identity::iam;
+use quorate_services_monitoring::autoscaling::queries::tracked_metric;
+use quorate_services_monitoring::autoscaling::targets::{Target, service_of};
+use quorate_services_monitoring::cloudwatch;
 use quorate_services_network::{acm, elbv2};
 
 use super::{Condition, Item, Kind, expiry, span};
@@ -48,19 +51,33 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         .chain(policies)
         .chain(certificates)
         .chain(alarms)
+        .chain(suspended_policies(cx))
         .chain(failing_schedules(cx))
         .collect()
 }
 
 /// An alarm that only scales a service is in ALARM in normal operation.
 fn alarm(Record { key, data, .. }: Record<Alarm>) -> Option<Item> {
+    if data.metrics.is_some()
+        && let Err(why) = cloudwatch::alarms::plan(&data)
+    {
+        let detail = format!(
+            "The alarm is not evaluated, and keeps its state. {}",
+            why.message()
+        );
+        return Some(Item::new(
+            Kind::Alarm,
+            key.id,
+            Condition::problem("Suspended", detail),
+        ));
+    }
     let only_scales = key.id.starts_with("TargetTracking-")
         || !data.alarm_actions.is_empty()
             && data
                 .alarm_actions
                 .iter()
                 .all(|arn| arn.contains(":scalingPolicy:"));
-    let failure = quorate_services_monitoring::cloudwatch::alarm_changes::failed_action(&data);
+    let failure = cloudwatch::alarm_changes::failed_action(&data);
     let condition = match (
         data.status.state_value == AlarmState::Alarm && !only_scales,
         failure,
@@ -72,6 +89,24 @@ fn alarm(Record { key, data, .. }: Record<Alarm>) -> Option<Item> {
         (false, failure) => Condition::problem("Action failed", failure?),
     };
     Some(Item::new(Kind::Alarm, key.id, condition))
+}
+
+/// The services with a scaling policy whose expression is too costly to evaluate.
+fn suspended_policies(cx: &Context<'_>) -> Vec<Item> {
+    let item = |target: Record<Target>| {
+        let detail = target.data.policies.iter().find_map(|(name, policy)| {
+            let tracking = policy.tracking.as_ref().filter(|it| it.custom.is_some())?;
+            let why = tracked_metric(tracking, target.id()).err()?;
+            Some(format!(
+                "The scaling policy {name} is not evaluated. {}",
+                why.message()
+            ))
+        })?;
+        let key = &service_of(cx.state, target.id())?.key;
+        let condition = Condition::problem("Scaling suspended", detail);
+        Some(Item::new(Kind::Service, key.name.as_str(), condition).in_cluster(&key.cluster))
+    };
+    Record::list(cx.state, "").filter_map(item).collect()
 }
 
 /// Enabled schedules and rules whose last finished run did not succeed.

@@ -33,7 +33,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, read, "DescribeRule", "rule/{Name}", rules::describe),
         operation!(NAME, list, "ListRules", "*", rules::list),
         operation!(NAME, read, "DescribeEventBus", "event-bus/{Name}", rules::describe_bus),
-        operation!(NAME, read, "TestEventPattern", "*", pattern::test),
+        operation!(NAME, read, "TestEventPattern", "*", pattern::test).expensive(),
         operation!(NAME, write, "PutTargets", "rule/{Rule}", targets::put).since(SINCE),
         operation!(NAME, write, "RemoveTargets", "rule/{Rule}", targets::remove).since(SINCE),
         operation!(NAME, list, "ListTargetsByRule", "rule/{Rule}", targets::list),

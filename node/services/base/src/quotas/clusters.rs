@@ -7,7 +7,7 @@ use quorate_core::ids::ClusterName;
 use quorate_core::table::{Transaction, stored_bytes};
 use quorate_core::{Command, State};
 
-use super::{CLUSTER_MIB, entry, error_kind, limit};
+use super::{CLUSTER_MIB, entry, error_kind, limit, used};
 use crate::context::Intent;
 use crate::ownership;
 
@@ -37,6 +37,12 @@ pub fn check_shares(state: &State, intent: &Intent) -> Result<(), Exception> {
             })
         }
         Intent::Change(Command::Transact(transaction)) => check_rows(state, transaction),
+        Intent::Change(Command::CreateService(new)) => {
+            let cluster = &new.key.cluster;
+            check_count(state, cluster, "ecs:service", || {
+                state.services_in(cluster).count()
+            })
+        }
         _ => Ok(()),
     }
 }
@@ -59,7 +65,9 @@ fn check_rows(state: &State, transaction: &Transaction) -> Result<(), Exception>
     added
         .into_iter()
         .try_for_each(|((owner, kind), (count, bytes))| {
-            check_count(state, owner, count, kind)?;
+            if count > 0 {
+                check_count(state, owner, kind, || table.count_of(owner, kind))?;
+            }
             check_bytes(state, owner, bytes, kind)
         })
 }
@@ -68,12 +76,16 @@ fn check_rows(state: &State, transaction: &Transaction) -> Result<(), Exception>
 fn check_count(
     state: &State,
     owner: &ClusterName,
-    added: usize,
     kind: &str,
+    held: impl FnOnce() -> usize,
 ) -> Result<(), Exception> {
-    let (held, quota) = (state.table().count_of(owner, kind), limit(state, kind));
-    let free = quota.saturating_sub(state.table().count(kind));
-    if added == 0 || held < free || state.clusters().nth(1).is_none() {
+    let (used, quota) = (used(state, kind), limit(state, kind));
+    let free = quota.saturating_sub(used);
+    if used < free || state.clusters().nth(1).is_none() {
+        return Ok(());
+    }
+    let held = held();
+    if held < free {
         return Ok(());
     }
     Err(Exception::new(

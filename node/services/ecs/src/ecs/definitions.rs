@@ -85,6 +85,7 @@ pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception>
     }
     let spec =
         DefinitionSpec::parse(input.object()).map_err(|error| refusals::definition(&error))?;
+    super::placement::PlacementRequest::default().rules(&spec)?;
     quorate_services_volumes::volumes::policy::check_labels(input.object())?;
     super::labels::check(input.object())?;
     quorate_services_volumes::volumes::policy::check_labels_readable(cx.state, input.object())?;

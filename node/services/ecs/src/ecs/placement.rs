@@ -8,6 +8,9 @@ use quorate_core::placement::{
 };
 use serde::Deserialize;
 
+/// The limit on the compiled patterns of one request, which are matched against every instance or task.
+const PATTERNS_MAX_KIB: usize = 128;
+
 /// `placementConstraints` and `placementStrategy` of a call.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -73,22 +76,51 @@ impl PlacementRequest {
             .map(|one| Strategy::parse(&one.r#type, &one.field));
         let constraints: Result<_, _> = constraints.collect();
         let strategies: Result<_, _> = strategies.collect();
-        Rules::new(
+        let rules = Rules::new(
             definition,
             constraints.map_err(refusal)?,
             strategies.map_err(refusal)?,
         )
-        .map_err(refusal)
+        .map_err(refusal)?;
+        check_patterns(rules.constraints.iter().filter_map(|one| match one {
+            Constraint::MemberOf(expression) => Some(expression),
+            Constraint::DistinctInstance | Constraint::Capacity(_) => None,
+        }))?;
+        Ok(rules)
     }
+}
+
+fn check_patterns<'a>(all: impl Iterator<Item = &'a Expression>) -> Result<(), Exception> {
+    if all.map(Expression::pattern_bytes).sum::<usize>() > PATTERNS_MAX_KIB << 10 {
+        return Err(Exception::invalid_parameter(format!(
+            "The patterns of the expressions compile to more than {PATTERNS_MAX_KIB} KiB. Use fewer patterns, or smaller counts in braces."
+        )));
+    }
+    Ok(())
 }
 
 /// A filter in the cluster query language; none if it is empty.
 pub(crate) fn filter(text: Option<&str>) -> Result<Option<Expression>, Exception> {
     let text = text.filter(|text| !text.trim().is_empty());
     let parsed = text.map(Expression::parse).transpose();
-    parsed.map_err(|error| refusal(error.into()))
+    let parsed = parsed.map_err(|error| refusal(error.into()))?;
+    check_patterns(parsed.iter())?;
+    Ok(parsed)
 }
 
 fn refusal(error: RuleError) -> Exception {
     Exception::invalid_parameter(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_patterns_of_a_request_share_one_limit() {
+        let terms = |pattern: &str| vec![format!("task:group !~ '{pattern}'"); 40].join(" and ");
+        assert!(filter(Some(&terms("service:(web|api)-.*"))).is_ok());
+        let refusal = filter(Some(&terms("(.*){300}x"))).err();
+        assert!(refusal.is_some_and(|it| it.message().contains("128 KiB")));
+    }
 }

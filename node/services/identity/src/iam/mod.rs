@@ -142,8 +142,8 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         row!(write, "UntagOpenIDConnectProvider", PROVIDER, providers::update).since(StateVersion::DELIVERY),
         row!(list, "ListOpenIDConnectProviderTags", PROVIDER, providers::list_tags),
 
-        row!(list, "SimulatePrincipalPolicy", "{PolicySourceArn}", simulate::simulate),
-        row!(list, "SimulateCustomPolicy", "*", simulate::simulate),
+        row!(list, "SimulatePrincipalPolicy", "{PolicySourceArn}", simulate::simulate).expensive(),
+        row!(list, "SimulateCustomPolicy", "*", simulate::simulate).expensive(),
         row!(write, "CreateServiceLinkedRole", "role/{AWSServiceName}", service_linked_roles::create).since(StateVersion::CLIENTS).stored_only("The role has no permissions, and nothing assumes it."),
         row!(write, "DeleteServiceLinkedRole", ROLE, service_linked_roles::delete).since(StateVersion::CLIENTS),
         row!(read, "GetServiceLinkedRoleDeletionStatus", "role/{DeletionTaskId}", service_linked_roles::deletion_status),

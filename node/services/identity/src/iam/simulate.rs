@@ -18,6 +18,10 @@ use super::request::page;
 const POLICIES_MAX: usize = 10;
 const VALUES_MAX: usize = 100;
 const VALUE_BYTES_MAX: usize = 2048;
+/// What a stored policy counts for, which is the limit for a managed policy.
+const STORED_POLICY_BYTES: usize = 6144;
+/// The limit on [`comparisons`].
+const COMPARISONS_MAX: usize = 2_000_000_000;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -53,6 +57,10 @@ pub(super) fn simulate(
         .as_deref()
         .map(|arn| rights(cx, arn))
         .transpose()?;
+    if comparisons(&request, rights.as_ref()) > COMPARISONS_MAX {
+        let text = "The simulation is too large. Simulate fewer actions or resources in one call.";
+        return Err(Exception::new(Kind::Modeled("InvalidInputException"), text));
+    }
     let given = request
         .policy_input_list
         .iter()
@@ -141,6 +149,26 @@ fn check(request: &Request) -> Result<(), Exception> {
         return Err(Exception::new(Kind::Modeled("InvalidInputException"), text));
     }
     Ok(())
+}
+
+/// The most bytes that the simulation compares. A wildcard can make it compare each byte of a pattern with each byte of a text.
+fn comparisons(request: &Request, rights: Option<&Rights>) -> usize {
+    let entries = request.context_entries.iter();
+    let values = entries
+        .flat_map(|it| &it.context_key_values)
+        .map(String::len);
+    let (longest_value, value_bytes) = (values.clone().max().unwrap_or(0), values.sum::<usize>());
+    let policies = request.policy_input_list.iter();
+    let pattern_bytes: usize = policies
+        .map(|it| it.len() + it.matches("${").count() * longest_value)
+        .sum();
+    let stored_bytes = rights.map_or(0, |it| it.policies().count() * STORED_POLICY_BYTES);
+    let longest = |all: &[String]| all.iter().map(String::len).max().unwrap_or(0);
+    let text_bytes = longest(&request.action_names) + longest(&request.resource_arns) + value_bytes;
+    let pairs = request.action_names.len() * request.resource_arns.len().max(1);
+    pairs
+        .saturating_mul(pattern_bytes + stored_bytes)
+        .saturating_mul(text_bytes)
 }
 
 fn rights(cx: &Context<'_>, arn: &str) -> Result<Rights, Exception> {

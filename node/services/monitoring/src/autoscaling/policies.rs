@@ -111,9 +111,7 @@ fn check_tracking(
             "For target tracking scaling, target value must be greater than 0",
         ));
     }
-    queries::tracked_metric(configuration, resource_id)?
-        .plan
-        .check_cost()?;
+    queries::tracked_metric(configuration, resource_id)?;
     if configuration
         .custom
         .as_ref()

@@ -12,12 +12,14 @@ use crate::cloudwatch::metric::{self, Samples};
 
 /// Queries end at least this many seconds in the past, so that samples have time to arrive.
 const SETTLE_S: i64 = 2;
+/// As on AWS, the load must be low for this long before a scale-in, whatever the cooldown is.
+pub const SCALE_IN_WINDOW_S: i64 = 15 * 60;
 
 /// The values of a metric or an expression over consecutive periods.
 pub struct Query {
     /// The metric's name, or the label of the expression.
     pub name: String,
-    pub(super) plan: Plan,
+    plan: Plan,
     pub period_s: i64,
     /// The query window advances in steps of at least this many seconds.
     step_s: i64,
@@ -132,7 +134,8 @@ pub fn resource_label(configuration: &TrackingConfiguration) -> Option<(&str, &s
         .split_once("/targetgroup/")
 }
 
-/// The metric of a target tracking configuration.
+/// The metric of a target tracking configuration that is within its budget. Earlier releases stored policies without that check,
+/// and those are suspended.
 pub fn tracked_metric(
     configuration: &TrackingConfiguration,
     resource_id: &str,
@@ -159,7 +162,11 @@ pub fn tracked_metric(
         }
         ("", Some(custom)) => {
             refuse_others(&custom.others)?;
-            Query::new(&custom_queries(custom)?).map_err(|error| validation(error.message()))
+            let checked = Query::new(&custom_queries(custom)?).and_then(|query| {
+                query.plan.check_cost(SCALE_IN_WINDOW_S / query.period_s)?;
+                Ok(query)
+            });
+            checked.map_err(|error| validation(error.message()))
         }
         _ => Err(validation(
             "Target tracking needs one metric: ECSServiceAverageCPUUtilization, ECSServiceAverageMemoryUtilization, ALBRequestCountPerTarget or a customized one",

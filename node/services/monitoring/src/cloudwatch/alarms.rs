@@ -204,10 +204,23 @@ fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Except
             history: Vec::new(),
         },
     };
-    let plan = Plan::single(&alarm.queries())?;
-    plan.check_cost()?;
-    check_window(plan.period_s(), periods)?;
+    check_window(plan(&alarm)?.period_s(), periods)?;
     Ok(alarm)
+}
+
+/// The number of older periods that may be used in place of periods without data.
+pub const EXTRA_PERIODS: i64 = 2;
+
+/// The plan of an alarm that is within its budget. Earlier releases stored alarms without that check, and those are suspended.
+pub fn plan(alarm: &Alarm) -> Result<Plan, Exception> {
+    let plan = Plan::single(&alarm.queries())?;
+    plan.check_cost(
+        alarm
+            .condition
+            .evaluation_periods
+            .saturating_add(EXTRA_PERIODS),
+    )?;
+    Ok(plan)
 }
 
 fn required<T>(name: &str, member: Option<T>) -> Result<T, Exception> {

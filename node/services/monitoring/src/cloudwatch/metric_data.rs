@@ -9,14 +9,17 @@ use quorate_services_base::monitoring::Monitoring;
 use quorate_services_base::request::{Given as _, error};
 use regex::{Captures, Regex};
 
-use super::math::{Plan, TimeSeries};
-use super::metric::{MetricId, invalid};
-use super::metrics::{read, time_range, window};
+use super::math::{Plan, TimeSeries, Window};
+use super::metric::{MetricId, Samples, invalid};
+use super::metrics::{now_s, read, time_range, window};
 use super::types::{GetMetricDataInput, GetMetricDataOutput, MetricDataResult};
 
 /// CloudWatch's limits.
 const QUERIES_MAX: usize = 500;
 const DATAPOINTS_MAX: i64 = 100_800;
+/// A query's label is repeated for each of its time series, and its placeholders can make it longer.
+const LABEL_BYTES_MAX: usize = 4096;
+const ALL_LABELS_BYTES_MAX: usize = 16 << 20;
 
 /// The placeholders of a label that Quorate fills in.
 static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
@@ -35,16 +38,40 @@ pub(super) async fn get(
             "MetricDataQueries must have between 1 and {QUERIES_MAX} members."
         )));
     }
+    if queries
+        .iter()
+        .filter_map(|it| it.label.as_ref())
+        .any(|it| it.len() > LABEL_BYTES_MAX)
+    {
+        return Err(invalid(format!(
+            "A Label can have at most {LABEL_BYTES_MAX} bytes."
+        )));
+    }
     check_account(cx, queries)?;
     let page = requested_page(&request)?;
-    let _no_label_has_a_time = request.label_options.map(|it| it.timezone);
+    let _no_label_has_a_time = request.label_options.as_ref().map(|it| &it.timezone);
     let times = time_range([request.start_time, request.end_time])?;
     let plan = Plan::new(queries)?;
-    let ranges = plan.ranges(&|period_s| window(cx, times, period_s));
-    let samples = read(nodes, ranges).await;
-    let mut computed = plan.results(&|period_s| window(cx, times, period_s), &samples)?;
-    let (mut results, mut seen) = (Vec::new(), 0);
-    for query in queries {
+    let now_s = now_s(cx);
+    let window = move |period_s| window(now_s, times, period_s);
+    let samples = read(nodes, plan.ranges(&window)).await;
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let work = move || drop(sender.send(answer(&request, page, &plan, &window, &samples)));
+    nodes.compute(Box::new(work)).await;
+    let answer = receiver.try_recv();
+    answer.map_err(|_| Exception::server("The queries were not evaluated. Try again."))?
+}
+
+fn answer(
+    request: &GetMetricDataInput,
+    page: std::ops::Range<usize>,
+    plan: &Plan,
+    window: &dyn Fn(i64) -> Window,
+    samples: &[Samples],
+) -> Result<GetMetricDataOutput, Exception> {
+    let mut computed = plan.results(window, samples)?;
+    let (mut results, mut seen, mut label_bytes) = (Vec::new(), 0, 0);
+    for query in &request.metric_data_queries {
         let (all, is_array) = computed.remove(query.id.as_str()).unwrap_or_default();
         for series in all {
             let mut points = Vec::from_iter(&series.points);
@@ -58,9 +85,17 @@ pub(super) async fn get(
                 .map(|(_, (time_s, value))| (**time_s as f64, **value))
                 .unzip();
             seen += points.len();
+            let label = label(query, &series, is_array);
+            label_bytes += label.len();
+            if label_bytes > ALL_LABELS_BYTES_MAX {
+                let mib = ALL_LABELS_BYTES_MAX >> 20;
+                return Err(invalid(format!(
+                    "The labels of the results exceed {mib} MiB."
+                )));
+            }
             results.push(MetricDataResult {
                 id: query.id.clone(),
-                label: Some(label(query, &series, is_array)),
+                label: Some(label),
                 timestamps,
                 values,
                 status_code: if seen > page.end {

@@ -30,7 +30,7 @@ const KEY_BYTES_MAX: usize = 2048;
 /// Keeps arithmetic on a request's times far from overflowing.
 const TIME_S_MAX: f64 = 1e12;
 
-fn now_s(cx: &Context<'_>) -> i64 {
+pub(super) fn now_s(cx: &Context<'_>) -> i64 {
     (cx.now.0 / 1000) as i64
 }
 
@@ -155,16 +155,16 @@ pub(super) fn time_range(times: [f64; 2]) -> Result<[i64; 2], Exception> {
 }
 
 /// The window for a valid period. It leaves out the periods for which no sample can exist.
-pub(super) fn window(cx: &Context<'_>, [start_s, end_s]: [i64; 2], period_s: i64) -> Window {
+pub(super) fn window(now_s: i64, [start_s, end_s]: [i64; 2], period_s: i64) -> Window {
     // As in CloudWatch, the start is rounded down to a minute, or to a shorter period.
     let start_s = start_s - start_s % period_s.min(60);
     let (resolution_s, kept_s) =
-        metric::tier(period_s, now_s(cx) - start_s).expect("10 divides every period");
+        metric::tier(period_s, now_s - start_s).expect("10 divides every period");
     let start_s = start_s - start_s % resolution_s;
-    let forgotten_s = (now_s(cx) - kept_s - 2 * resolution_s - start_s).max(0);
+    let forgotten_s = (now_s - kept_s - 2 * resolution_s - start_s).max(0);
     Window {
         start_s: start_s + forgotten_s - forgotten_s % period_s,
-        end_s: end_s.min(now_s(cx) + FUTURE_S_MAX + 1),
+        end_s: end_s.min(now_s + FUTURE_S_MAX + 1),
         resolution_s,
     }
 }
@@ -220,7 +220,7 @@ pub(super) async fn get_statistics(
         start_s,
         end_s,
         resolution_s,
-    } = window(cx, times, period_s);
+    } = window(now_s(cx), times, period_s);
     let range = SeriesRange {
         key: id.key(),
         resolution_s: resolution_s as u32,

@@ -54,7 +54,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "PutMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::put).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, write, "DeleteMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::delete).since(StateVersion::NOTIFICATIONS),
         operation!(NAME, list, "DescribeMetricFilters", "log-group:{logGroupName}:log-stream:", metric_filters::describe),
-        operation!(NAME, read, "TestMetricFilter", "*", metric_filters::test),
+        operation!(NAME, read, "TestMetricFilter", "*", metric_filters::test).expensive(),
         operation!(NAME, write, "PutResourcePolicy", "*", resource_policies::put).stored_only("The policy allows nothing. Only IAM policies decide who may write logs.").since(StateVersion::CLIENTS),
         operation!(NAME, list, "DescribeResourcePolicies", "*", resource_policies::describe),
         operation!(NAME, write, "DeleteResourcePolicy", "*", resource_policies::delete).since(StateVersion::CLIENTS),

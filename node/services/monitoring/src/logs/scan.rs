@@ -158,6 +158,9 @@ mod tests {
         async fn append(&self, _: Block) -> Result<(), Exception> {
             unreachable!()
         }
+        async fn compute(&self, _: Box<dyn FnOnce() + Send>) {
+            unreachable!()
+        }
         fn add_points(&self, _: Vec<Series>) -> Result<(), Exception> {
             unreachable!()
         }

@@ -69,7 +69,8 @@ pub(super) struct Options {
 
 #[derive(Serialize, Deserialize)]
 pub struct Issued {
-    pub(super) chain: Vec<String>,
+    /// The certificates in PEM, the server's own first.
+    pub chain: Vec<String>,
     key: Encrypted,
     pub(super) subject: String,
     pub(super) issuer: String,

@@ -4,6 +4,8 @@ use super::functions::{Grid, TimeSeries};
 
 /// The cost of a time series apart from its periods. It keeps arrays of empty series small.
 const SERIES_COST: i64 = 100;
+/// The most time series that an alarm or a policy may handle. Every leader repeats their evaluation.
+const STORED_SERIES_MAX: i64 = 10_000;
 
 /// What an evaluation may still compute, in values.
 pub(super) struct Budget {
@@ -17,11 +19,15 @@ impl Budget {
         limit: 5_000_000,
         spent: 0,
     };
-    /// The budget for checking an alarm or a policy without data. It is smaller, because every leader repeats their evaluation.
-    pub(super) const STORED: Self = Self {
-        limit: 1_000_000,
-        spent: 0,
-    };
+
+    /// The budget for checking an alarm or a policy without data. What passes also fits [`Self::EVALUATION`] over `periods`.
+    pub(super) fn stored(periods: i64) -> Self {
+        let series = Self::EVALUATION.limit / SERIES_COST.saturating_add(periods.max(0));
+        Self {
+            limit: series.min(STORED_SERIES_MAX) * SERIES_COST,
+            spent: 0,
+        }
+    }
 
     /// Charges for `count` time series that each have the periods of `grid`.
     pub(super) fn charge(&mut self, count: usize, grid: Grid) -> Result<(), String> {

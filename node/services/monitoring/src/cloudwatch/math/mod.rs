@@ -10,7 +10,7 @@ pub mod search;
 mod tests;
 mod tokens;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_aws::exception::Exception;
@@ -90,15 +90,12 @@ impl Plan {
                 is_metric: query.metric_stat.is_some(),
                 is_returned: query.return_data != Some(false),
             };
-            waiting.push((step, names));
+            waiting.push((step, BTreeSet::from_iter(names)));
         }
         // Metrics come first, because `METRICS()` refers to all of them.
         waiting.sort_by_key(|(step, _)| !step.is_metric);
         while !waiting.is_empty() {
-            let is_known = |name: &String| plan.steps.iter().any(|it| it.id == *name);
-            let next = waiting
-                .iter()
-                .position(|(_, names)| names.iter().all(is_known));
+            let next = waiting.iter().position(|(_, awaited)| awaited.is_empty());
             let next = next.ok_or_else(|| {
                 let missing = waiting.iter().find_map(|(step, names)| {
                     let name = names
@@ -110,7 +107,11 @@ impl Plan {
                 let cycle = "it depends on queries that refer to each other in a cycle";
                 missing.unwrap_or_else(|| error_in(&waiting[0].0.id, cycle))
             })?;
-            plan.steps.push(waiting.remove(next).0);
+            let (step, _) = waiting.remove(next);
+            for (_, awaited) in &mut waiting {
+                awaited.remove(&step.id);
+            }
+            plan.steps.push(step);
         }
         Ok(plan)
     }
@@ -125,7 +126,7 @@ impl Plan {
         Self::new(&[])?.expression_of(&own, &mut names)?;
         let stat = serde_json::json!({"Metric": {"Namespace": "n", "MetricName": "m"}, "Period": 60, "Stat": "Sum"});
         let mut queries = vec![own];
-        for name in std::collections::BTreeSet::from_iter(names)
+        for name in BTreeSet::from_iter(names)
             .into_iter()
             .chain(["anyOtherMetric".to_owned()])
         {
@@ -133,7 +134,7 @@ impl Plan {
                 serde_json::json!({"Id": name, "MetricStat": stat, "ReturnData": false}),
             )?);
         }
-        Self::new(&queries)?.check_cost()
+        Self::new(&queries)?.check_cost(1)
     }
 
     /// The plan of an alarm or a scaling policy. Exactly one query returns data, and its result is one time series.
@@ -283,9 +284,10 @@ impl Plan {
         series.collect()
     }
 
-    /// Rejects a plan that is too costly to store. Each search counts as finding the most metrics, so that the check holds for any data.
-    pub fn check_cost(&self) -> Result<(), Exception> {
-        self.evaluate(&|_| Window::default(), None, Budget::STORED)
+    /// Rejects a plan that is too costly to evaluate again and again over this many periods. Each search counts as finding the most
+    /// metrics, so that the check holds for any data.
+    pub fn check_cost(&self, periods: i64) -> Result<(), Exception> {
+        self.evaluate(&|_| Window::default(), None, Budget::stored(periods))
             .map(drop)
     }
 
@@ -413,6 +415,11 @@ impl Evaluation<'_, '_> {
             }
             Expression::Call(name, arguments) => {
                 match (name.as_str(), &self.values(arguments)?[..]) {
+                    // The metrics that stand in for a search have no points.
+                    ("REMOVE_EMPTY", [all @ Value::Array(_)]) if self.samples.is_none() => {
+                        self.budget.charge_operands(all.series().iter())?;
+                        Ok(all.clone())
+                    }
                     ("METRICS", []) => self.metrics(""),
                     ("METRICS", [Value::Word(part)]) => self.metrics(part),
                     (_, arguments) => {

@@ -9,7 +9,7 @@ use super::tokens::{Tokens, unexpected, unquoted};
 use crate::cloudwatch::metric::MetricId;
 
 /// CloudWatch's limit on the metrics that a search returns.
-pub(crate) const MATCHES_MAX: usize = 500;
+pub const MATCHES_MAX: usize = 500;
 
 /// The keys that each range's search finds among `keys`, which are sorted. A range without a search finds none.
 #[must_use]

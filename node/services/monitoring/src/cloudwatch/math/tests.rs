@@ -18,7 +18,7 @@ fn evaluate(expression: &str) -> Result<String, String> {
     let query = |id| json!({"Id": id, "ReturnData": false, "MetricStat": {"Metric": metric(id), "Period": 60, "Stat": "Sum"}});
     let queries = json!([{"Id": "e", "Expression": expression}, query("a"), query("b")]);
     let plan = Plan::single(&serde_json::from_value::<Vec<_>>(queries).unwrap())
-        .and_then(|plan| plan.check_cost().map(|()| plan))
+        .and_then(|plan| plan.check_cost(4).map(|()| plan))
         .map_err(|it| it.message().to_owned())?;
     let mut store = SeriesStore::default();
     for (id, minute, value) in [
