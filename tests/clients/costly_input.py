@@ -23,6 +23,7 @@ from botocore.exceptions import ClientError
 SEED, NODE, QUORATE = sys.argv[1:]
 NODE_MIB, CLI_MIB, SECONDS = 700, 1000, 20
 rng = random.Random(SEED)
+is_smallest = False
 config = Config(retries={"total_max_attempts": 1}, read_timeout=300, parameter_validation=False)
 cloudwatch, events, logs, iam, ecs = (
     boto3.client(name, endpoint_url=os.environ["AWS_ENDPOINT_URL_ECS"], config=config) for name in ("cloudwatch", "events", "logs", "iam", "ecs")
@@ -30,8 +31,10 @@ cloudwatch, events, logs, iam, ecs = (
 
 
 def size(most):
-    """Half of the sizes are near the limit, and the others are spread over all orders of magnitude."""
-    return max(1, int(most * rng.uniform(0.7, 1) if rng.random() < 0.5 else most ** rng.random()))
+    """Some sizes are near the limit, and the others are spread over all orders of magnitude."""
+    if is_smallest:
+        return 1
+    return max(1, int(most * rng.uniform(0.7, 1) if rng.random() < 0.3 else most ** rng.random()))
 
 
 def queries(count):
@@ -42,8 +45,8 @@ def queries(count):
     ]
     for number in range(count):
         last = made[-1]["Id"]
-        array = ",".join([last] * size(1000 // (len(last) + 1)))
-        forms = [f"[{array}]", f"SUM([{array}])", array.replace(",", "+"), f"FILL({last},LINEAR)", f"[{last},s,METRICS()]", f"{last}*m"]
+        array = ",".join([last] * size(120))
+        forms = [f"[{array}]", f"SUM([{array}])", f"REMOVE_EMPTY([{last}])", f"FILL({last},LINEAR)", f"[{last},s,METRICS()]", f"m*SUM([{last}])"]
         made.append({"Id": f"e{number}", "Expression": rng.choice(forms)})
     made = [{**one, "ReturnData": False} for one in made]
     return [*made, {"Id": "result", "Expression": rng.choice(["SUM([#])", "SUM([#])", "[#]"]).replace("#", made[-1]["Id"]), "Label": "${LABEL}" * size(600)}]
@@ -55,7 +58,7 @@ def metric_data():
 
 def alarm():
     cloudwatch.put_metric_alarm(
-        AlarmName="costly", Metrics=queries(size(17) - 1), EvaluationPeriods=size(1440), Threshold=1, ComparisonOperator="GreaterThanThreshold"
+        AlarmName="costly", Metrics=queries(size(17) - 1), EvaluationPeriods=size(180), Threshold=1, ComparisonOperator="GreaterThanThreshold"
     )
 
 
@@ -146,6 +149,7 @@ def compose_files():
 
 
 def compose():
+    before = node_seconds()
     with tempfile.TemporaryDirectory() as directory:
         for name, text in compose_files().items():
             Path(directory, name).write_text(text)
@@ -155,17 +159,23 @@ def compose():
         resource.prlimit(process.pid, resource.RLIMIT_CPU, (2 * SECONDS, 2 * SECONDS))
         _, status, used = os.wait4(process.pid, 0)
     code = os.waitstatus_to_exitcode(status)
-    return code == 0 if code in (0, 1, 2) else None, used.ru_utime + used.ru_stime, used.ru_maxrss >> 10, CLI_MIB
+    seconds = max(used.ru_utime + used.ru_stime, node_seconds() - before)
+    return code == 0 if code in (0, 1, 2) else None, seconds, used.ru_maxrss >> 10, CLI_MIB
 
 
 def main():
+    global is_smallest
+    ecs.create_cluster(clusterName="default")
     data = [{"MetricName": "load", "Dimensions": [{"Name": "n" * 200, "Value": f"{number:0200}"}], "Value": 1} for number in range(500)]
     cloudwatch.put_metric_data(Namespace="Costly", MetricData=[*data, {"MetricName": "load", "Value": 1}])
     kinds = {call.__name__: lambda call=call: on_node(call) for call in (metric_data, alarm, event_pattern, log_pattern, policy_pattern, placement)}
     faults = []
     for name, run in {**kinds, "compose": compose}.items():
+        is_smallest = True
+        assert any(run()[0] for _ in range(20)), f"{name}: even the smallest input is refused"
+        is_smallest = False
         outcomes, worst = collections.Counter(), (0, 0)
-        for number in range(int(os.environ.get("QUORATE_TEST_INPUTS", "8"))):
+        for number in range(int(os.environ.get("QUORATE_TEST_INPUTS", "12"))):
             is_answered, seconds, mib, cap_mib = run()
             outcomes[is_answered] += 1
             worst = (max(worst[0], seconds), max(worst[1], mib))

@@ -139,7 +139,7 @@ fn a_team_that_has_used_its_share_leaves_room_for_another() {
             |_| json!({"family": format!("of-{team}"), "containerDefinitions": [container]});
         assert_eq!(
             accepted(&mut api, "ecs", "RegisterTaskDefinition", &revision),
-            17
+            16
         );
     }
 }

@@ -294,6 +294,7 @@ pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
         "object_store",
         &[
             "node/blobstore/src/bucket.rs",
+            "node/blobstore/src/transport",
             "node/agent/src/s3.rs",
             "node/agent/src/metadata/api_proxy.rs",
         ],
@@ -323,9 +324,10 @@ pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
         &[
             "node/server/src/http/",
             "node/client/",
+            "node/outbound/",
+            "node/blobstore/src/transport",
             "node/agent/src/metadata/",
             "node/agent/src/network/route_checks.rs",
-            "node/agent/src/s3.rs",
             "node/agent/src/image_proxy.rs",
             "node/dataplane/src/proxy/",
             "node/quorate/src/sample_app",

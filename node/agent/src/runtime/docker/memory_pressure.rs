@@ -25,22 +25,31 @@ struct Usage {
     has_sticky_volume: bool,
 }
 
-/// The memory in a cgroup's `memory.stat` that the kernel cannot take back, for cgroup v1 or v2.
-fn unreclaimable_mib(stat: &str) -> u64 {
+/// The part of a cgroup's usage that the kernel cannot take back, by its `memory.stat` of cgroup v1 or v2. That includes the kernel's
+/// own memory for the processes, such as stacks and pipes.
+fn unreclaimable_mib(usage_bytes: u64, stat: &str) -> u64 {
     let bytes = |name: &str| {
         stat.lines()
             .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
     };
     let of = |v1, v2| bytes(v1).or_else(|| bytes(v2)).unwrap_or(0);
-    (of("total_rss ", "anon ") + of("total_shmem ", "shmem ")) >> 20
+    let anonymous = of("total_rss ", "anon ");
+    let kernel = usage_bytes.saturating_sub(anonymous + of("total_cache ", "file "));
+    // cgroup v1 does not say how much of the kernel's memory is a cache of file names.
+    let kernel = bytes("slab_reclaimable ")
+        .map_or(kernel.min(anonymous / 4), |it| kernel.saturating_sub(it));
+    (anonymous + of("total_shmem ", "shmem ") + kernel) >> 20
 }
 
 fn used_mib(cgroup: &Path) -> u64 {
-    unreclaimable_mib(&std::fs::read_to_string(cgroup.join("memory.stat")).unwrap_or_default())
+    let read = |name| std::fs::read_to_string(cgroup.join(name));
+    let usage = read("memory.current").or_else(|_| read("memory.usage_in_bytes"));
+    let usage_bytes = usage.unwrap_or_default().trim().parse().unwrap_or(0);
+    unreclaimable_mib(usage_bytes, &read("memory.stat").unwrap_or_default())
 }
 
-/// A task with a sticky volume gets a lead of half the machine's memory, so that it goes last unless it is the cause.
-fn victim(tasks: &BTreeMap<TaskId, Usage>, machine_mib: u64) -> Option<TaskId> {
+/// A task with a sticky volume gets a lead of half of all tasks' memory, so that it goes last unless it is the cause.
+fn victim(tasks: &BTreeMap<TaskId, Usage>, all_tasks_mib: u64) -> Option<TaskId> {
     let above = tasks
         .iter()
         .filter(|(_, task)| task.used_mib > task.reserved_mib);
@@ -49,7 +58,7 @@ fn victim(tasks: &BTreeMap<TaskId, Usage>, machine_mib: u64) -> Option<TaskId> {
             + if task.has_sticky_volume {
                 0
             } else {
-                machine_mib / 2
+                all_tasks_mib / 2
             }
     };
     above.max_by_key(|(_, task)| score(task)).map(|(id, _)| *id)
@@ -89,7 +98,7 @@ impl Docker {
         // The kernel may have killed a task meanwhile.
         let is_critical = used_mib(&driver.memory_directory(None)) * 100
             > self.all_tasks_mib() * CRITICAL_PERCENT;
-        match victim(&usages, self.machine_mib()) {
+        match victim(&usages, self.all_tasks_mib()) {
             Some(id) if is_critical => {
                 let Usage {
                     used_mib,
@@ -129,16 +138,26 @@ mod tests {
     }
 
     #[test]
-    fn the_page_cache_does_not_count() {
-        assert_eq!(
-            unreclaimable_mib("anon 2097152\nfile 99999999\nshmem 1048576\n"),
-            3
-        );
-        assert_eq!(
-            unreclaimable_mib(
-                "shmem 0\ntotal_cache 99999999\ntotal_rss 2097152\ntotal_shmem 1048576\n"
-            ),
-            3
-        );
+    fn the_kernels_memory_counts_and_its_caches_do_not() {
+        let used = |usage_mib: u64, stat: &[(&str, u64)]| {
+            let lines = stat
+                .iter()
+                .map(|(name, mib)| format!("{name} {}", mib << 20));
+            unreclaimable_mib(usage_mib << 20, &Vec::from_iter(lines).join("\n"))
+        };
+        let v2 = [
+            ("anon", 40),
+            ("file", 30),
+            ("shmem", 2),
+            ("slab_reclaimable", 25),
+        ];
+        assert_eq!(used(100, &v2), 47);
+        let v1 = [
+            ("shmem", 0),
+            ("total_cache", 30),
+            ("total_rss", 40),
+            ("total_shmem", 2),
+        ];
+        assert_eq!([used(75, &v1), used(100, &v1)], [47, 52]);
     }
 }

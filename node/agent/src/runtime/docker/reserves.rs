@@ -12,7 +12,7 @@ const ALL_TASKS_PERCENT: u64 = 80;
 const ONE_TASK_PERCENT: u64 = 25;
 /// The range of CPU shares that the kernel accepts.
 const SHARES: (u64, u64) = (2, 262_144);
-/// The kernel's score of a process that uses all of the machine's memory.
+/// The kernel's score of a process that uses all of the memory.
 const SCORE_MAX: u64 = 1000;
 
 /// The number of processes and threads that the kernel allows, or 0 if that is unknown.
@@ -31,16 +31,16 @@ fn machine_processes() -> u64 {
         .unwrap_or(0)
 }
 
-/// The container's `oom_score_adj`. The kernel adds it to the thousandths of the machine's memory that a process uses, and kills the
+/// The container's `oom_score_adj`. The kernel adds it to the thousandths of all tasks' memory that a process uses, and kills the
 /// process with the highest sum. Subtracting the reservation makes that the process which is furthest above its reservation. A task
-/// with a sticky volume gets a lead of half the machine's memory, so that it goes last unless it is the cause.
-fn oom_score(reserved_mib: u64, machine_mib: u64, has_sticky_volume: bool) -> u64 {
+/// with a sticky volume gets a lead of half that memory, so that it goes last unless it is the cause.
+fn oom_score(reserved_mib: u64, all_tasks_mib: u64, has_sticky_volume: bool) -> u64 {
     let start = if has_sticky_volume {
         SCORE_MAX / 2
     } else {
         SCORE_MAX
     };
-    let reserved = reserved_mib.saturating_mul(SCORE_MAX) / machine_mib.max(1);
+    let reserved = reserved_mib.saturating_mul(SCORE_MAX) / all_tasks_mib.max(1);
     start.saturating_sub(reserved).max(1)
 }
 
@@ -68,7 +68,7 @@ impl Docker {
             .volumes
             .iter()
             .any(crate::runtime::options::Volume::is_sticky);
-        oom_score(reserved_mib, self.machine_mib(), has_sticky_volume)
+        oom_score(reserved_mib, self.all_tasks_mib(), has_sticky_volume)
             .try_into()
             .ok()
     }

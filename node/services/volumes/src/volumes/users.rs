@@ -1,7 +1,7 @@
 //! Finds the services and tasks that mount a cluster's sticky volumes. They determine which volumes belong together, each
 //! volume's backup policy, and where a volume can move.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::Exception;
 use quorate_core::State;
@@ -26,6 +26,8 @@ pub struct Users<'a> {
     cluster: &'a ClusterName,
     /// Each user's task definition, and its service unless it is a standalone task.
     all: Vec<(&'a TaskDefinition, Option<&'a Service>)>,
+    /// The places in `all` of each volume's users.
+    by_volume: BTreeMap<&'a str, BTreeSet<usize>>,
 }
 
 impl<'a> Users<'a> {
@@ -60,10 +62,18 @@ impl<'a> Users<'a> {
                 .chain(further)
                 .map(move |index| (definition.of_replica(index), service))
         });
+        let all: Vec<(&TaskDefinition, _)> = all.collect();
+        let mut by_volume = BTreeMap::<&str, BTreeSet<usize>>::new();
+        for (place, &(definition, _)) in all.iter().enumerate() {
+            for name in &definition.spec.sticky_volumes {
+                by_volume.entry(name).or_default().insert(place);
+            }
+        }
         Self {
             state,
             cluster,
-            all: all.collect(),
+            all,
+            by_volume,
         }
     }
 
@@ -71,9 +81,8 @@ impl<'a> Users<'a> {
         &self,
         name: &str,
     ) -> impl Iterator<Item = &(&'a TaskDefinition, Option<&'a Service>)> {
-        self.all.iter().filter(move |(definition, _)| {
-            definition.spec.sticky_volumes.iter().any(|it| it == name)
-        })
+        let places = self.by_volume.get(name).into_iter().flatten();
+        places.map(|place| &self.all[*place])
     }
 
     /// The instance that has the volume's current copy.
@@ -83,19 +92,17 @@ impl<'a> Users<'a> {
 
     /// The volume, and all volumes that must be on the same machine.
     pub(super) fn group(&self, name: &str) -> Vec<String> {
-        let (mut group, mut at) = (vec![name.to_owned()], 0);
-        while let Some(next) = group.get(at).cloned() {
-            for other in self
-                .mounting(&next)
-                .flat_map(|(definition, _)| &definition.spec.sticky_volumes)
-            {
-                if !group.contains(other) {
-                    group.push(other.clone());
-                }
+        let (mut group, mut at) = (vec![name], 0);
+        let (mut members, mut users) = (BTreeSet::from([name]), BTreeSet::new());
+        while let Some(&next) = group.get(at) {
+            let places = self.by_volume.get(next).into_iter().flatten();
+            for place in places.filter(|place| users.insert(**place)) {
+                let others = self.all[*place].0.spec.sticky_volumes.iter();
+                group.extend(others.map(String::as_str).filter(|it| members.insert(it)));
             }
             at += 1;
         }
-        group
+        group.into_iter().map(str::to_owned).collect()
     }
 
     /// The backup labels of the volume's writer. Only the writer counts, because any deployer can define another service that
@@ -131,13 +138,13 @@ impl<'a> Users<'a> {
 
     /// The labels that would begin to affect the backups of `name` if it became one unit with `members`.
     fn settings_gained(&self, name: &str, members: &BTreeSet<String>) -> Vec<String> {
-        let (row, group) = (self.row(name), self.group(name));
+        let (row, group) = (self.row(name), BTreeSet::from_iter(self.group(name)));
         let Some(newest) = row.history().next_back() else {
             return Vec::new();
         };
         let own = self.labels(name, &row);
         let mut gained = Vec::new();
-        for other in members.iter().filter(|it| !group.contains(it)) {
+        for other in members.iter().filter(|it| !group.contains(*it)) {
             let other_row = self.row(other);
             // Volumes with a common backup were one unit before their service was deleted.
             if other_row.backups.iter().all(|it| it.id != newest.id) {
@@ -158,7 +165,12 @@ impl<'a> Users<'a> {
     /// The backup settings that `definition` would change for a volume that has data or backups.
     pub fn settings_changed_by(&self, definition: &TaskDefinition) -> Vec<String> {
         let names = &definition.spec.sticky_volumes;
-        let members = BTreeSet::from_iter(names.iter().flat_map(|it| self.group(it)));
+        let mut members = BTreeSet::new();
+        for name in names {
+            if !members.contains(name) {
+                members.extend(self.group(name));
+            }
+        }
         let has_data = |name: &String| {
             !self.row(name).backups.is_empty()
                 || self
