@@ -37,7 +37,7 @@ pub struct Config {
     pub cpu: Option<u32>,
     /// Memory to offer in MiB. Defaults to all of the machine's memory.
     pub memory: Option<u32>,
-    /// MiB that tasks cannot use. Defaults to a tenth of the machine's memory, between 256 and 2048.
+    /// MiB that tasks cannot use. Defaults to 400 plus a tenth of the machine's memory, at most 2048 and at most half.
     pub reserved_memory: Option<u32>,
     /// Ids of the GPUs that tasks may be given; those that NVIDIA's driver shows if not given. Agents that share a host must not
     /// share any.

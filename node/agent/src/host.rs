@@ -166,9 +166,9 @@ impl Host {
     }
 }
 
-/// The memory that the node, the agent, the proxy and Docker keep.
+/// The memory that the kernel, the node, the agent, the proxy and Docker keep.
 pub(crate) fn reserved_mib(config: &Config, machine_mib: u64) -> u64 {
-    let by_default = (machine_mib / 10).clamp(256, 2048).min(machine_mib / 2);
+    let by_default = (400 + machine_mib / 10).min(2048).min(machine_mib / 2);
     config.reserved_memory.map_or(by_default, u64::from)
 }
 
@@ -221,7 +221,7 @@ pub(crate) fn boot_id() -> String {
 fn memory_mib() -> u64 {
     let total = fs::read_to_string("/proc/meminfo")
         .ok()
-        .and_then(|text| total_bytes(&text))
+        .and_then(|text| meminfo_bytes(&text, "MemTotal:"))
         .unwrap_or(0);
     let limits = fs::read_to_string("/proc/self/cgroup")
         .map(|text| limit_files(&text))
@@ -232,10 +232,8 @@ fn memory_mib() -> u64 {
     limits.chain([total]).min().unwrap_or(total) / MIB
 }
 
-fn total_bytes(meminfo: &str) -> Option<u64> {
-    let line = meminfo
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+pub(crate) fn meminfo_bytes(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim()
         .trim_end_matches("kB")
         .trim()
@@ -298,7 +296,7 @@ mod tests {
     #[test]
     fn proc_files_are_read_as_the_kernel_writes_them() {
         assert_eq!(
-            total_bytes("MemFree: 1 kB\nMemTotal:       24685148 kB\n"),
+            meminfo_bytes("MemFree: 1 kB\nMemTotal:       24685148 kB\n", "MemTotal:"),
             Some(24685148 * 1024)
         );
         let table = "  sl  local_address rem_address   st\n   0: 0100007F:19AA 00000000:0000 0A 00000000\n   1: 0100007F:C350 0100007F:19AA 01 0\n";
@@ -308,6 +306,12 @@ mod tests {
             "/sys/fs/cgroup/memory/a/memory.limit_in_bytes"
         )));
         assert!(files.contains(&PathBuf::from("/sys/fs/cgroup/c/memory.max")));
+    }
+
+    #[test]
+    fn a_small_machine_keeps_enough_memory_for_itself() {
+        let reserves = [512, 1500, 4000, 64_000].map(|mib| reserved_mib(&Config::default(), mib));
+        assert_eq!(reserves, [256, 550, 800, 2048]);
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     memory: Option<String>,
-    /// Memory that tasks cannot use, in MiB. It is subtracted from the memory on offer [default: a tenth of the machine's memory, between 256 and 2048]
+    /// Memory that tasks cannot use, in MiB. It is subtracted from the memory on offer [default: 400 plus a tenth of the machine's memory, at most 2048 and at most half]
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_memory: Option<String>,

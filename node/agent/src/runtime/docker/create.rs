@@ -218,10 +218,8 @@ fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {
         device_requests: gpus::requests(&spec.tag.gpus),
         privileged: Some(spec.privileged),
         group_add: non_empty(&options.extensions.group_add),
-        pids_limit: options
-            .extensions
-            .pids_limit
-            .or(limit(prepared.processes).filter(|_| prepared.cgroup_parent.is_none())),
+        // Without its own limit, a container gets systemd's default, which can be below the task's limit.
+        pids_limit: options.extensions.pids_limit.or(limit(prepared.processes)),
         oom_score_adj: prepared.oom_score,
         readonly_rootfs: Some(spec.readonly_root),
         security_opt: non_empty(&options.docker_security_options),

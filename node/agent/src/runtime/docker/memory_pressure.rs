@@ -12,12 +12,15 @@ use tracing::warn;
 use super::eviction::{is_running, number};
 use super::task_cgroup::Driver;
 use super::{Docker, labels};
+use crate::host::meminfo_bytes;
 use crate::runtime::{RuntimeError, TaskId};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The time for a killed task to give up its memory, before another task is chosen.
 const SETTLE: Duration = Duration::from_secs(2);
 const CRITICAL_PERCENT: u64 = 98;
+/// With less available memory, the kernel drops the code of running programs from its cache, and the machine all but stops.
+const AVAILABLE_MIN_MIB: u64 = 100;
 
 struct Usage {
     used_mib: u64,
@@ -48,6 +51,13 @@ fn used_mib(cgroup: &Path) -> u64 {
     unreclaimable_mib(usage_bytes, &read("memory.stat").unwrap_or_default())
 }
 
+/// The machine can run short before the tasks reach their limit, if its other programs need more than the reserve.
+fn is_machine_short(meminfo: &str) -> bool {
+    let swap_bytes = meminfo_bytes(meminfo, "SwapFree:").unwrap_or(0);
+    let available = meminfo_bytes(meminfo, "MemAvailable:");
+    available.is_some_and(|bytes| bytes + swap_bytes < AVAILABLE_MIN_MIB << 20)
+}
+
 /// A task with a sticky volume gets a lead of half of all tasks' memory, so that it goes last unless it is the cause.
 fn victim(tasks: &BTreeMap<TaskId, Usage>, all_tasks_mib: u64) -> Option<TaskId> {
     let above = tasks
@@ -69,16 +79,21 @@ impl Docker {
         let Some(driver) = self.cgroups else {
             match std::future::pending::<!>().await {}
         };
-        let all_tasks = driver.memory_directory(None);
         loop {
             sleep(CHECK_EVERY).await;
-            if used_mib(&all_tasks) * 100 > self.all_tasks_mib() * CRITICAL_PERCENT {
+            if self.is_memory_critical(driver) {
                 if let Err(error) = Box::pin(self.evict_for_memory(driver)).await {
                     warn!(%error, "cannot free memory; will retry");
                 }
                 sleep(SETTLE).await;
             }
         }
+    }
+
+    fn is_memory_critical(&self, driver: Driver) -> bool {
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let used_mib = used_mib(&driver.memory_directory(None));
+        is_machine_short(&meminfo) || used_mib * 100 > self.all_tasks_mib() * CRITICAL_PERCENT
     }
 
     async fn evict_for_memory(&self, driver: Driver) -> Result<(), RuntimeError> {
@@ -96,8 +111,7 @@ impl Docker {
             usages.insert(*id, usage);
         }
         // The kernel may have killed a task meanwhile.
-        let is_critical = used_mib(&driver.memory_directory(None)) * 100
-            > self.all_tasks_mib() * CRITICAL_PERCENT;
+        let is_critical = self.is_memory_critical(driver);
         match victim(&usages, self.all_tasks_mib()) {
             Some(id) if is_critical => {
                 let Usage {
@@ -135,6 +149,17 @@ mod tests {
         assert_eq!(chosen([(450, 0, true), (20, 10, false)]), Some(id(1)));
         assert_eq!(chosen([(850, 0, true), (20, 10, false)]), Some(id(0)));
         assert_eq!(chosen([(450, 450, false), (450, 450, false)]), None);
+    }
+
+    #[test]
+    fn the_machine_is_short_once_memory_and_swap_are_nearly_used_up() {
+        let is_short = |available: u64, swap: u64| {
+            is_machine_short(&format!(
+                "MemAvailable: {available} kB\nSwapFree: {swap} kB\n"
+            ))
+        };
+        assert!(is_short(90_000, 0));
+        assert!(!is_short(110_000, 0) && !is_short(90_000, 20_000) && !is_machine_short(""));
     }
 
     #[test]

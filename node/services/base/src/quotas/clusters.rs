@@ -50,8 +50,15 @@ pub fn check_shares(state: &State, intent: &Intent) -> Result<(), Exception> {
 fn check_rows(state: &State, transaction: &Transaction) -> Result<(), Exception> {
     let table = state.table();
     let mut added = BTreeMap::<(&ClusterName, &str), (usize, usize)>::new();
+    let puts = transaction.puts.iter();
+    let new_owners =
+        BTreeMap::from_iter(puts.filter_map(|(key, it)| Some((key, it.owner.as_ref()?))));
     for (key, value) in &transaction.puts {
-        let Some(owner) = table.owner(&key.part("")).or(value.owner.as_ref()) else {
+        let resource = key.part("");
+        let Some(owner) = table
+            .owner(&resource)
+            .or(new_owners.get(&resource).copied())
+        else {
             continue;
         };
         let old = table.get(key);
