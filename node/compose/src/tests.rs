@@ -506,7 +506,7 @@ fn repeated_includes_are_bounded() {
     let [top, a, b] = ["a,", "b,", "c,"].map(|it| format!("include: [{}]", it.repeat(200)));
     assert!(
         project(&top, &[("a", &a), ("b", &b), ("c", "{}")])
-            .is_err_and(|why| why.contains("include each file only once"))
+            .is_err_and(|why| why.contains("more than 64 MiB; repeat less"))
     );
 }
 
