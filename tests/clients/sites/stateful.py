@@ -177,7 +177,11 @@ def mechanism():
     wait_for_route(machines, 2)
 
     task = replicas("kv-db")[0]["task"]
-    assert "would stop replica 2" in machines[0].sh("quorate up --scale db=1", fails=True)
+    for flag in ("", "--accept-risks"):
+        assert "would stop replica 2" in machines[0].sh(f"quorate up --scale db=1 {flag}", fails=True)
+    (volumes[2] / "primary").unlink()
+    (volumes[0] / "primary").touch()
+    until("the node knows that replica 0 is the primary", lambda: routed("kv-db") == [0])
     machines[0].sh("quorate up --scale db=1 --accept-risks")
     assert replicas("kv-db")[0]["task"] == task, "scaling in restarted the replica that stays"
 
