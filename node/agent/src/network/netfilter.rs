@@ -56,7 +56,8 @@ pub(crate) async fn finish(program: &str, mut child: Child, input: &str) -> io::
     })
     .await;
     let output = finished.map_err(|_| {
-        io::Error::other(format!("{program} did not finish in {COMMAND_LIMIT:?}"))
+        let why = format!("{program} did not finish in {COMMAND_LIMIT:?}");
+        io::Error::new(io::ErrorKind::TimedOut, why)
     })??;
     if !output.status.success() {
         let stderr: String = String::from_utf8_lossy(&output.stderr)

@@ -47,11 +47,14 @@ pub(super) async fn examine(
         1,
     )
     .replace();
-    netfilter::check(&script).await.map_err(|error| {
-        lacking(&format!(
+    // A slow machine still joins. Its tasks get no address until the real rules are in place.
+    if let Err(error) = netfilter::check(&script).await
+        && error.kind() != io::ErrorKind::TimedOut
+    {
+        return Err(lacking(&format!(
             "nftables is needed, from the package nftables: {error}"
-        ))
-    })?;
+        )));
+    }
     Ok(NetworkOffer {
         host: 0,
         routes: used_ranges(netlink, config)

@@ -94,11 +94,15 @@ impl Docker {
                 .filter(|it| is_running(it))
                 .filter_map(|it| it.id.as_ref()),
         );
+        let reasons = running
+            .iter()
+            .map(|&id| (id.clone(), format!("{EVICTED}{why}")));
+        self.evictions.reasons.lock().extend(reasons);
+        // Docker is slow on a machine under pressure. The kernel has this file with cgroup v2, and Docker's signal covers the rest.
+        if let Some(driver) = self.cgroups {
+            let _ = std::fs::write(driver.memory_directory(Some(task)).join("cgroup.kill"), "1");
+        }
         for id in running {
-            self.evictions
-                .reasons
-                .lock()
-                .insert(id.clone(), format!("{EVICTED}{why}"));
             self.signal(id, StopSignal::Kill).await?;
         }
         Ok(())
