@@ -51,7 +51,7 @@ impl Docker {
             .saturating_sub(host::reserved_mib(&self.config, self.machine_mib()))
     }
 
-    pub(super) fn machine_mib(&self) -> u64 {
+    fn machine_mib(&self) -> u64 {
         u64::try_from(self.info.mem_total.unwrap_or(0)).unwrap_or(0) >> 20
     }
 

@@ -138,10 +138,11 @@ impl<'a> Users<'a> {
 
     /// The labels that would begin to affect the backups of `name` if it became one unit with `members`.
     fn settings_gained(&self, name: &str, members: &BTreeSet<String>) -> Vec<String> {
-        let (row, group) = (self.row(name), BTreeSet::from_iter(self.group(name)));
+        let row = self.row(name);
         let Some(newest) = row.history().next_back() else {
             return Vec::new();
         };
+        let group = BTreeSet::from_iter(self.group(name));
         let own = self.labels(name, &row);
         let mut gained = Vec::new();
         for other in members.iter().filter(|it| !group.contains(*it)) {
