@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate_proto::agent::PinImage;
 use quorate_proto::agent::request::Kind;
+use quorate_resources::extensions::{PACKED_SECRET, PACKED_VALUE};
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
@@ -400,14 +401,26 @@ fn apply_secrets(
         let value = value_of(values, &secret.value_from)?.clone();
         if secret.name.starts_with('/') {
             resolved.files.insert(secret.name.clone(), value);
-        } else if value.contains('\0') {
-            return Err(StartError::CannotInitialize(format!(
-                "secret {} contains a NUL byte, which a variable cannot hold",
-                secret.value_from
-            )));
-        } else {
-            resolved.environment.insert(secret.name.clone(), value);
+            continue;
         }
+        let refused =
+            |why: &str| StartError::CannotInitialize(format!("secret {} {why}", secret.value_from));
+        let mut variables: BTreeMap<String, String>;
+        if secret.name == PACKED_SECRET {
+            variables = serde_json::from_str(&value)
+                .map_err(|_| refused("is not a JSON object of variables"))?;
+            // A variable that was changed outside the Compose file keeps that value.
+            variables.retain(|name, _| {
+                let stated = spec.environment.get(name);
+                stated.is_some_and(|stated| stated == PACKED_VALUE)
+            });
+        } else {
+            variables = [(secret.name.clone(), value)].into();
+        }
+        if variables.values().any(|value| value.contains('\0')) {
+            return Err(refused("contains a NUL byte, which a variable cannot hold"));
+        }
+        resolved.environment.extend(variables);
     }
     if let Some(log) = &options.log_configuration {
         resolved.log_options = Some(log_options(log, values)?);

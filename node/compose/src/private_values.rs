@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_resources::extensions::{ARGUMENT_PREFIX, argument_reference, variable_secret};
+use quorate_resources::extensions::{
+    ARGUMENT_PREFIX, PACKED_SECRET, PACKED_VALUE, argument_reference, variable_secret,
+};
 use serde_json::{Value, json};
 
 use super::Project;
@@ -13,6 +15,8 @@ use super::variables::Variables;
 
 /// A shorter value, such as `1` or `yes`, is too common to be recognized inside another text.
 const SEARCHED_MIN_BYTES: usize = 4;
+/// A container with more private variables gets them from one secret, because each reference takes 200 bytes of its definition.
+const UNPACKED_MAX: usize = 16;
 /// The cluster compares this variable between versions, to keep PostgreSQL from starting empty.
 const DATA_DIRECTORY: &str = "PGDATA";
 /// The lists of words in a container, each with its part of the name of a word's variable.
@@ -36,7 +40,8 @@ pub(super) fn move_to_secrets(project: &mut Project, variables: &Variables) -> R
         {
             let owner = container["name"].as_str().unwrap_or_default().to_owned();
             let from_files = project.env_file_keys.get(&owner);
-            let variables = take_private(container, from_files, substituted);
+            let mut variables = take_private(container, from_files, substituted);
+            pack(container, &mut variables);
             let log_options = take_log_options(container, substituted);
             let mut store = |list: &mut Value, kind: &str, values: BTreeMap<String, String>| {
                 let mut references = list.as_array().cloned().unwrap_or_default();
@@ -76,6 +81,27 @@ pub(super) fn move_to_secrets(project: &mut Project, variables: &Variables) -> R
         }
     }
     Ok(())
+}
+
+/// Replaces a large number of variables with [`PACKED_SECRET`]. Those that do not fit into that secret stay as they are.
+fn pack(container: &mut Value, variables: &mut BTreeMap<String, String>) {
+    if variables.len() <= UNPACKED_MAX {
+        return;
+    }
+    let mut room = VALUE_MAX_BYTES;
+    let mut packed = BTreeMap::new();
+    for (name, value) in std::mem::take(variables) {
+        let bytes = json!({&name: value}).to_string().len() as u64;
+        if name.starts_with(ARGUMENT_PREFIX) || bytes > room {
+            variables.insert(name, value);
+        } else {
+            room -= bytes;
+            let variable = json!({"name": name, "value": PACKED_VALUE});
+            super::push(&mut container["environment"], variable);
+            packed.insert(name, value);
+        }
+    }
+    variables.insert(PACKED_SECRET.to_owned(), json!(packed).to_string());
 }
 
 fn contains_any(text: &str, values: &BTreeSet<String>) -> bool {

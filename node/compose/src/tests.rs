@@ -159,6 +159,19 @@ fn no_value_from_outside_the_file_is_in_a_definition() {
 }
 
 #[test]
+fn thousands_of_values_from_env_files_take_little_room() {
+    let values = String::from_iter((0..600).map(|n| format!("SOME_LONG_KEY_{n}=value-{n}\n")));
+    let services = Vec::from_iter((0..8).map(|n| format!("s{n}: {{image: i, env_file: all.env}}")));
+    let text = format!("services: {{{}}}", services.join(", "));
+    let found = project(&text, &[("all.env", &values)]).unwrap();
+    let specification = json!(found.specification("laptop")).to_string();
+    assert!(specification.len() < 400 << 10 && !specification.contains("value-"));
+    assert_eq!(found.secrets.len(), 8);
+    let packed: Value = serde_json::from_str(found.secrets.values().next().unwrap()).unwrap();
+    assert_eq!(packed["SOME_LONG_KEY_599"], "value-599");
+}
+
+#[test]
 fn the_specification_names_the_keys_from_env_files() {
     let text = "services: {my.web: {image: i, env_file: web.env, environment: [MODE=live]}}";
     let found = project(text, &[("web.env", "TOKEN=1\nMODE=test\n")]).unwrap();

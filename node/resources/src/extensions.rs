@@ -35,6 +35,10 @@ pub const STORAGE_LIMIT_CAPABILITY: &str = "quorate.capability.storage-limit";
 pub const ARGUMENTS_CAPABILITY: &str = "quorate.capability.secret-arguments";
 /// A secret whose variable starts with this is a word of a command, or the value of a label. It is not put into the container's environment.
 pub const ARGUMENT_PREFIX: &str = "QUORATE_ARGUMENT_";
+/// The secret that holds many variables as one JSON object. Each of them has the value [`PACKED_VALUE`] in the container's environment.
+pub const PACKED_SECRET: &str = "QUORATE_ARGUMENT_VARIABLES";
+/// Stands for a variable's value in [`PACKED_SECRET`].
+pub const PACKED_VALUE: &str = "(secret)";
 
 /// Follows the path of a secret file whose value is base64. The agent writes the decoded bytes to that path.
 pub const BASE64_SUFFIX: &str = ":base64";

@@ -119,10 +119,9 @@ def boundaries():
     until("an outside proxy is admitted", lambda: office.page(target()))
 
     # A stopped agent cannot restore its rules, which makes the moment after a reload last.
-    one.sh("kill -STOP $(cat /run/agent.pid); nft flush ruleset")
-    is_open = near.reaches(server.address) or office.page(server.address)
-    one.sh("kill -CONT $(cat /run/agent.pid)")
-    assert not is_open
+    one.sh("kill -9 $(cat /run/agent.pid); sleep 1; nft flush ruleset")
+    assert not near.reaches(server.address) and not office.page(server.address)
+    one.run_agent("quorate agent")
     until("the rules return", lambda: near.reaches(far.address))
     assert not near.reaches(server.address)
 
@@ -133,6 +132,7 @@ def private():
         "image": BUSYBOX,
         "command": ["sh", "-c", "echo ${PASSWORD} >/data/argument; while :; do sleep 1; done"],
         "environment": {"URL": "db://me:${PASSWORD}@db"},
+        "env_file": "many.env",
         "labels": {"backup.password": "${PASSWORD}"},
         "secrets": ["store"],
         "volumes": ["data:/data"],
@@ -140,10 +140,12 @@ def private():
     }
     (HOME / "compose.yaml").write_text(json.dumps({"name": "shop", "services": {"db": service}, "volumes": {"data": {}}, "secrets": {"store": {"file": "store"}}}))
     (HOME / ".env").write_text("PASSWORD=hunter2\n")
+    (HOME / "many.env").write_text("".join(f"KEY_{n}=value-{n}\n" for n in range(600)))
     (HOME / "store").write_bytes(b"\xfe\xed\x00")
     office.sh("quorate up")
-    seen = office.sh("quorate exec db -- sh -c 'cat /data/argument; echo $URL; od -An -tx1 /run/secrets/store'")
-    assert seen.split() == ["hunter2", "db://me:hunter2@db", "fe", "ed", "00"], seen
+    seen = office.sh("quorate exec db -- sh -c 'cat /data/argument; echo $URL $KEY_599; od -An -tx1 /run/secrets/store'")
+    assert seen.split() == ["hunter2", "db://me:hunter2@db", "value-599", "fe", "ed", "00"], seen
+    assert office.sh("quorate run -e URL=other -e KEY_1=other db sh -c 'echo $URL $KEY_1' </dev/null 2>/dev/null").split()[-2:] == ["other", "other"]
     assert "hunter2" not in json.dumps(ecs.describe_task_definition(taskDefinition="shop-db"), default=str)
     assert one.sh("docker ps -q --filter label=backup.password=hunter2")
     office.sh("quorate backup save saved")

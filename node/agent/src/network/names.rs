@@ -1,6 +1,7 @@
 //! Names of the task network's devices and tables. Each is derived from an address, so a restarted agent recognizes it without
 //! stored state.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -10,6 +11,8 @@ pub(super) const OVERLAY: &str = "quorate0";
 pub(super) const VETH_PREFIX: &str = "qtask";
 /// The link by which a probe stands in for another machine.
 pub(super) const OUTSIDE_PROBE_PREFIX: &str = "qprobe";
+/// Follows a subnet's table name in the name of its [guard](super::guard).
+pub(super) const GUARD_SUFFIX: &str = "_guard";
 const TABLE_PREFIX: &str = "quorate_";
 
 /// The host's end of a task's veth pair.
@@ -30,13 +33,14 @@ pub(super) fn table_name(subnet: Ipv4Net) -> String {
     )
 }
 
-/// The subnets whose names end a line of `listing`.
+/// The subnets whose names, or whose guards' names, end a line of `listing`.
 pub(super) fn subnets_in(listing: &str) -> Vec<Ipv4Net> {
     let parse = |line: &str| {
+        let line = line.trim_end_matches(GUARD_SUFFIX);
         let (address, prefix) = line.rsplit_once(TABLE_PREFIX)?.1.split_once('_')?;
         Ipv4Net::new(parse_address(address)?, prefix.parse().ok()?).ok()
     };
-    listing.lines().filter_map(parse).collect()
+    Vec::from_iter(BTreeSet::from_iter(listing.lines().filter_map(parse)))
 }
 
 fn parse_address(hex: &str) -> Option<Ipv4Addr> {

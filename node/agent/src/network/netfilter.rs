@@ -132,10 +132,14 @@ pub(super) async fn object_count(subnet: Ipv4Net) -> io::Result<usize> {
     .count())
 }
 
-/// Whether an IPv4 table with this name exists.
-pub(super) async fn has_table(name: &str) -> io::Result<bool> {
-    let tables = list("nft", &["list", "tables", "ip"]).await?;
-    Ok(tables.lines().any(|line| line.ends_with(name)))
+/// The listing of an IPv4 table, if the table exists.
+pub(super) async fn table(name: &str) -> io::Result<Option<String>> {
+    // The generation does not change when the kernel deletes the table of an owner that has exited.
+    let tables = run("nft", &["list", "tables", "ip"], "").await?;
+    if !tables.lines().any(|line| line.ends_with(name)) {
+        return Ok(None);
+    }
+    Ok(run("nft", &["list", "table", "ip", name], "").await.ok())
 }
 
 /// Whether the kernel has IPv6.

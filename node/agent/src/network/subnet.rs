@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use super::conntrack::Conntrack;
 use super::dataplane::Dataplane;
 use super::firewall::Firewall;
-use super::guard::Guard;
+use super::guard::{self, Guard};
 use super::links::{self, Links, Overlay};
 use super::names::{subnets_in, table_name};
 use super::netlink::Netlink;
@@ -213,5 +213,6 @@ pub(super) async fn remove(netlink: &Netlink, subnet: Ipv4Net) -> io::Result<()>
     if is_last {
         netfilter::set_docker_exceptions(false).await?;
     }
+    guard::remove(subnet).await?;
     netfilter::delete_table(subnet).await
 }

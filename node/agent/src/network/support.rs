@@ -9,7 +9,7 @@ use quorate_proto::agent::NetworkOffer;
 
 use super::firewall::Firewall;
 use super::netlink::Netlink;
-use super::{netfilter, subnet};
+use super::{guard, netfilter, subnet};
 use crate::config::{Config, TaskNetworkChoice};
 
 /// Limits the reported routes, so that a registration stays small even with a full routing table.
@@ -46,13 +46,14 @@ pub(super) async fn examine(
         },
         1,
     )
-    .replace();
+    .replace()
+        + guard::SUPPORT_PROBE;
     // A slow machine still joins. Its tasks get no address until the real rules are in place.
     if let Err(error) = netfilter::check(&script).await
         && error.kind() != io::ErrorKind::TimedOut
     {
         return Err(lacking(&format!(
-            "nftables is needed, from the package nftables: {error}"
+            "nftables is needed, with Linux 5.12 and nft 1.0 or newer, from the package nftables: {error}"
         )));
     }
     Ok(NetworkOffer {

@@ -1,5 +1,7 @@
 //! Keeps the values of a task's secrets out of what its containers printed, before that text enters the log.
 
+use std::collections::BTreeMap;
+
 use quorate_api::resolve_secret;
 use quorate_core::command::TaskObserved;
 
@@ -39,7 +41,7 @@ pub(super) fn redact(dispatcher: &Dispatcher, seen: &mut TaskObserved) {
         let is_unchanged = resolved
             .as_ref()
             .is_some_and(|(_, changed_at)| *changed_at <= task.created_at);
-        let value = resolved.map(|(value, _)| value).unwrap_or_default();
+        let value = with_members(resolved.map(|(value, _)| value).unwrap_or_default());
         seen.reason = without(&seen.reason, &value);
         for container in &mut seen.containers {
             container.reason = without(&container.reason, &value);
@@ -49,6 +51,12 @@ pub(super) fn redact(dispatcher: &Dispatcher, seen: &mut TaskObserved) {
             };
         }
     }
+}
+
+/// Adds each member of a JSON object as a further line, because a container may get or print the members singly.
+fn with_members(value: String) -> String {
+    let members: BTreeMap<String, String> = serde_json::from_str(&value).unwrap_or_default();
+    Vec::from_iter(std::iter::once(value).chain(members.into_values())).join("\n")
 }
 
 /// Output is cut to its last lines, so each line of a value is matched by itself.

@@ -30,10 +30,8 @@ pub(super) struct Uploads<'a> {
 
 /// Where a container definition refers to secrets.
 const SECRET_LISTS: [&str; 2] = ["/secrets", "/logConfiguration/secretOptions"];
-/// Each variable from an `env_file` is a secret, so a project can have hundreds.
+/// Variables from an `env_file` are secrets, so a project can have hundreds.
 const READS_AT_ONCE: usize = 16;
-/// The references to more secrets cannot fit the cluster's limit on a project's size, so the secrets need not be looked up.
-const SECRETS_MAX: usize = 4000;
 
 /// Replaces a secret's name with one version of the secret. A new value therefore changes the task definition, and a rollback
 /// gets the old value.
@@ -57,17 +55,6 @@ fn pin_secret(specification: &mut Specification, name: &str, stored: &GetSecretV
     }
 }
 
-fn check_secret_count(project: &Project) -> Result<()> {
-    let count = project.secrets.len();
-    if count <= SECRETS_MAX {
-        return Ok(());
-    }
-    let why = format!(
-        "the project needs {count} secrets, and can have {SECRETS_MAX}. Each value from an env file counts once for each service, so give a service only the variables that it uses"
-    );
-    Err(Failure::new(Exit::Usage, why))
-}
-
 impl<'a> Uploads<'a> {
     /// Puts what is already stored into the specification. Only the secrets of `selected` services will be uploaded.
     pub(super) async fn compare(
@@ -76,7 +63,6 @@ impl<'a> Uploads<'a> {
         selected: &[&Service],
         specification: &mut Specification,
     ) -> Result<Self> {
-        check_secret_count(project)?;
         let mut uploads = Self {
             client,
             project,
