@@ -431,6 +431,8 @@ fn local_environment<R: Runtime>(
         "ecs.capability.container-restart-policy",
         "ecs.capability.execute-command",
         sites::BOUNDARIES_CAPABILITY,
+        quorate_resources::profile::PATHS_CAPABILITY,
+        quorate_resources::elbv2::CLIENT_ADDRESS_CAPABILITY,
         "quorate.capability.proxy",
         "quorate.capability.runtime-health",
         "quorate.capability.secrets",

@@ -7,7 +7,7 @@ use super::merge::is_url;
 use super::{Reader, repository_part};
 
 /// An image that the local engine builds.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub struct Build {
     /// The repository in the cluster's registry to which the image is pushed.
     pub repository: String,
@@ -34,7 +34,9 @@ impl Reader {
             service.take("build"),
         );
         if item.value.is_null() {
-            return image.ok_or_else(|| service.error("an image or a build is required"));
+            let image = image.ok_or_else(|| service.error("an image or a build is required"))?;
+            self.pull_policy(&image, service);
+            return Ok(image);
         }
         let context = item
             .take("context")
@@ -91,8 +93,32 @@ impl Reader {
                 .iter()
                 .any(|it| it == "--no-cache=true" || it == "--pull=true");
         let image = image.unwrap_or_else(|| format!("{}-{name}", self.project.written_name));
-        self.project.builds.entry(image.clone()).or_insert(build);
+        self.add_build(&image, build);
         Ok(image)
+    }
+
+    /// Reads the policies that apply to an image that is not built.
+    fn pull_policy(&mut self, image: &str, service: &mut Item) {
+        match service.value["pull_policy"].as_str() {
+            Some("always") => _ = self.project.always_pulled.insert(image.to_owned()),
+            Some("missing" | "if_not_present") => {}
+            _ => return,
+        }
+        service.take("pull_policy");
+    }
+
+    /// Services with the same sources share the first service's repository, so that they run one image.
+    fn add_build(&mut self, image: &str, mut build: Build) {
+        let same = self.project.builds.values().find(|it| {
+            **it == Build {
+                repository: it.repository.clone(),
+                ..build.clone()
+            }
+        });
+        if let Some(same) = same {
+            build.repository.clone_from(&same.repository);
+        }
+        self.project.builds.entry(image.to_owned()).or_insert(build);
     }
 
     fn add_flags(&mut self, mut item: Item, build: &mut Build) -> Result<()> {

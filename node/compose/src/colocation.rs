@@ -14,6 +14,7 @@ use super::mounts::STICKY_LABEL;
 use super::{Service, push};
 use quorate_presentation::{list, text};
 use quorate_resources::host_paths::is_system_path;
+use quorate_resources::profile::{self, Profile};
 
 const PATH: &str = "/.quorate-colocation";
 
@@ -25,8 +26,8 @@ fn sticky_volumes(service: &Service) -> BTreeSet<String> {
         .collect()
 }
 
-/// Whether the services connected to the volumes in `own`, directly or transitively, have no volume in common.
-fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
+/// The volumes that are connected to `own` through services, directly or transitively, and those that all these services mount.
+fn connected(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> [BTreeSet<String>; 2] {
     let (mut reached, mut common) = (own.clone(), own.clone());
     loop {
         let before = reached.len();
@@ -37,8 +38,39 @@ fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
             }
         }
         if reached.len() == before {
-            return !own.is_empty() && common.is_empty();
+            return [reached, common];
         }
+    }
+}
+
+/// Whether the services connected to the volumes in `own` have no volume in common.
+fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
+    let [_, common] = connected(own, all);
+    !own.is_empty() && common.is_empty()
+}
+
+/// Lists in each service's profile the host paths that its machine must have. Whichever service starts first chooses the machine
+/// for the services that share its volumes, so their paths count too.
+fn list_paths(services: &mut [Service]) {
+    let volumes = Vec::from_iter(services.iter().map(sticky_volumes));
+    let paths = Vec::from_iter(services.iter().map(host_paths));
+    for (place, service) in services
+        .iter_mut()
+        .enumerate()
+        .filter(|it| it.1.replicas.is_some())
+    {
+        let [reached, _] = connected(&volumes[place], &volumes);
+        let together = (0..paths.len())
+            .filter(|other| *other == place || !volumes[*other].is_disjoint(&reached));
+        let profile = Profile {
+            paths: together
+                .flat_map(|other| &paths[other])
+                .map(|(path, _)| path.display().to_string())
+                .collect(),
+            ..service.profile().unwrap_or_default()
+        };
+        service.definition["containerDefinitions"][0]["dockerLabels"][profile::LABEL] =
+            profile.to_label().into();
     }
 }
 
@@ -119,4 +151,5 @@ pub(super) fn add_volume(project: &str, services: &mut [Service]) {
             );
         }
     }
+    list_paths(services);
 }

@@ -48,7 +48,9 @@ impl Reader {
         container["stopTimeout"] = item
             .take("stop_grace_period")
             .milliseconds()?
-            .map(|ms| ms.div_ceil(1000).clamp(1, 3600))
+            .map_or(quorate_resources::profile::STOP_TIMEOUT_S, |ms| {
+                ms.div_ceil(1000).clamp(1, 3600)
+            })
             .into();
         (self.extensions.stop_signal, self.extensions.group_add) = (
             item.take("stop_signal").text()?.unwrap_or_default(),
@@ -64,7 +66,7 @@ impl Reader {
         Ok(container)
     }
 
-    fn words(&mut self, item: &Item) -> Result<Vec<String>> {
+    pub(super) fn words(&mut self, item: &Item) -> Result<Vec<String>> {
         let Some(line) = item.value.as_str() else {
             return item
                 .clone()

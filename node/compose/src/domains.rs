@@ -1,9 +1,12 @@
 //! Gives services their host names on the shared load balancer, from `x-quorate` or from Traefik's labels.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
+use ipnet::Ipv4Net;
 use quorate_presentation::list;
-use quorate_responses::project::Domain;
+use quorate_responses::project::{Domain, Proxying};
 use serde_json::{Value, json};
 
 use super::container::texts_by_key;
@@ -11,7 +14,20 @@ use super::item::{Item, Result};
 use super::{Options, Project, Service, push, traefik};
 
 pub(super) const KEY: &str = "x-quorate";
-const KEYS: [&str; 6] = ["host", "hosts", "tls", "port", "public_port", "health_path"];
+const KEYS: [&str; 12] = [
+    "host",
+    "hosts",
+    "tls",
+    "port",
+    "public_port",
+    "timeout",
+    "trusted_proxies",
+    "health_path",
+    "health_interval",
+    "health_timeout",
+    "health_retries",
+    "schedule",
+];
 /// Each domain of a service is a rule of a listener that all projects share.
 const DOMAINS_MAX: usize = 20;
 const HOST_BYTES_MAX: usize = 128;
@@ -74,8 +90,65 @@ fn port(item: &Item) -> Result<Option<u16>> {
         .map(u16::from))
 }
 
+/// Reads a span in whole seconds, which must be in `range`.
+fn seconds(item: &Item, range: RangeInclusive<u32>) -> Result<Option<u32>> {
+    match item.milliseconds()?.map(|ms| ms.div_ceil(1000)) {
+        Some(seconds) if !range.contains(&seconds) => Err(item.error(format!(
+            "expected a span from {}s to {}s",
+            range.start(),
+            range.end()
+        ))),
+        other => Ok(other),
+    }
+}
+
+/// Reads how the load balancer treats a domain's requests. The limits are those of a target group.
+fn proxying(item: &mut Item) -> Result<Proxying> {
+    let range = |entry: Item| {
+        let text = entry.required()?;
+        let range = text
+            .parse::<Ipv4Net>()
+            .or_else(|_| text.parse::<Ipv4Addr>().map(Ipv4Net::from));
+        range
+            .map(|it| it.trunc().to_string())
+            .map_err(|_| entry.error("expected an IPv4 address, or a range such as 192.0.2.0/24"))
+    };
+    let settings = Proxying {
+        timeout_s: seconds(&item.take("timeout"), 0..=604_800)?,
+        trusted_proxies: item
+            .take("trusted_proxies")
+            .items()
+            .into_iter()
+            .map(range)
+            .collect::<Result<_>>()?,
+        health_interval_s: seconds(&item.take("health_interval"), 5..=300)?,
+        health_timeout_s: seconds(&item.take("health_timeout"), 2..=120)?,
+        health_retries: item.take("health_retries").parse("a number")?,
+    };
+    if settings
+        .health_retries
+        .is_some_and(|it| !(2..=10).contains(&it))
+    {
+        return Err(item.error("health_retries must be from 2 to 10"));
+    }
+    if settings
+        .health_timeout_s
+        .zip(settings.health_interval_s)
+        .is_some_and(|(timeout, interval)| timeout >= interval)
+    {
+        return Err(item.error("health_timeout must be shorter than health_interval"));
+    }
+    Ok(settings)
+}
+
 impl Site {
-    pub(super) fn read(name: &str, item: &mut Item, deploy: &Item, container: &Value) -> Self {
+    pub(super) fn read(
+        name: &str,
+        declared: Item,
+        item: &mut Item,
+        deploy: &Item,
+        container: &Value,
+    ) -> Self {
         let of_swarm = texts_by_key(deploy.clone().take("labels")).unwrap_or_default();
         let labels = container["dockerLabels"]
             .as_object()
@@ -90,7 +163,7 @@ impl Site {
         let exposed = item.take("expose").texts().unwrap_or_default();
         Self {
             name: name.to_owned(),
-            declared: item.take(KEY),
+            declared,
             labels: labels.collect(),
             exposed: exposed
                 .iter()
@@ -102,7 +175,11 @@ impl Site {
     }
 
     pub(super) fn is_declared(&self) -> bool {
-        !self.declared.value.is_null()
+        !self.declared.clone().items().is_empty()
+    }
+
+    pub(super) fn exposes_port(&self) -> bool {
+        self.exposed.is_some()
     }
 
     /// Routes a URL to the service. The default port is the lowest TCP port in the file, or else in the image.
@@ -111,7 +188,7 @@ impl Site {
         services: &mut [Service],
         url: String,
         port: Option<u16>,
-        health_path: Option<String>,
+        (health_path, proxying): (Option<String>, Proxying),
         options: &Options,
     ) -> Result<()> {
         let owner = services
@@ -140,6 +217,16 @@ impl Site {
             .ok_or(
                 "the container's port is unknown; set `x-quorate.port`, or name it under `expose`",
             )?;
+        let mut others = service
+            .domains
+            .iter()
+            .filter(|it| it.container_port == container_port && !it.proxying.is_default());
+        if let Some(other) = others.find(|it| !proxying.is_default() && it.proxying != proxying) {
+            return Err(format!(
+                "{} leads to the same port, and so must have the same timeout, trusted proxies and health settings",
+                other.url
+            ));
+        }
         let mapping = json!({"containerPort": container_port, "protocol": "tcp"});
         let container = &mut service.definition["containerDefinitions"][0];
         if !list(container, "/portMappings").contains(&mapping) {
@@ -149,6 +236,7 @@ impl Site {
             url,
             container_port,
             health_path,
+            proxying,
         });
         Ok(())
     }
@@ -188,6 +276,7 @@ impl Site {
         if !path.as_deref().is_none_or(is_path) {
             return Err(item.error(format!("health_path must be a path such as /health, with at most {HEALTH_PATH_BYTES_MAX} characters")));
         }
+        let proxying = proxying(&mut item)?;
         for host in hosts {
             let host = host.trim_end_matches('.').to_lowercase();
             if !is_host(&host) {
@@ -197,7 +286,7 @@ impl Site {
                 services,
                 format!("{scheme}://{host}{suffix}"),
                 container_port,
-                path.clone(),
+                (path.clone(), proxying.clone()),
                 options,
             )
             .map_err(|why| item.error(why))?;

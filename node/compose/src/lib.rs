@@ -31,6 +31,7 @@ mod notes;
 mod order;
 mod ports;
 mod private_values;
+mod schedules;
 mod service;
 mod specification;
 #[cfg(test)]
@@ -100,6 +101,8 @@ pub struct Project {
     pub networks: BTreeMap<String, Network>,
     /// The builds, by the placeholder image name that the task definitions use.
     pub builds: BTreeMap<String, Build>,
+    /// The images whose tags every `up` pulls again.
+    pub always_pulled: BTreeSet<String>,
     /// The initial content of volumes, by volume name.
     pub seeds: BTreeMap<String, Seed>,
     /// The local directories that fill named volumes, by volume name.
@@ -440,6 +443,7 @@ impl Sources {
         project.services = order::in_order(services, &reader.relations, &mut project.notes)?;
         private_values::move_to_secrets(&mut project, &reader.variables)?;
         domains::add(&mut project, &reader.sites, options)?;
+        order::stop_workers_first(&mut project.services, &reader.relations);
         colocation::add_volume(&project.name, &mut project.services);
         ["version", "name"]
             .into_iter()

@@ -16,6 +16,19 @@ pub(super) struct Relations {
     pub(super) joins: BTreeMap<String, String>,
     /// Each service's `links`, as pairs of another service and its alias.
     pub(super) links: BTreeMap<String, Vec<(String, String)>>,
+    /// The single replicas that have neither `expose` nor an order for updates.
+    pub(super) unexposed: BTreeSet<String>,
+}
+
+/// Makes each single replica that serves no port or domain stop before its successor starts, as under Docker Compose. Two copies of a
+/// worker or a scheduler would do their work twice.
+pub(super) fn stop_workers_first(services: &mut [Service], relations: &Relations) {
+    for service in services
+        .iter_mut()
+        .filter(|it| relations.unexposed.contains(&it.name))
+    {
+        service.stops_first |= service.ports.is_empty() && service.domains.is_empty();
+    }
 }
 
 /// A service with `network_mode: service:NAME` becomes a further container of that service's task.

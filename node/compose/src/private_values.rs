@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_resources::extensions::{
     ARGUMENT_PREFIX, PACKED_SECRET, PACKED_VALUE, argument_reference, variable_secret,
 };
+use quorate_responses::project::Schedule;
 use serde_json::{Value, json};
 
 use super::Project;
@@ -33,6 +34,8 @@ pub(super) fn move_to_secrets(project: &mut Project, variables: &Variables) -> R
         variables
             .budget
             .scan(service.definition.to_string().len() * substituted.len())?;
+        // A scheduled task has the secrets of its service's first container.
+        let mut of_schedules = take_scheduled_words(&mut service.schedules, substituted);
         for container in service.definition["containerDefinitions"]
             .as_array_mut()
             .into_iter()
@@ -41,6 +44,7 @@ pub(super) fn move_to_secrets(project: &mut Project, variables: &Variables) -> R
             let owner = container["name"].as_str().unwrap_or_default().to_owned();
             let from_files = project.env_file_keys.get(&owner);
             let mut variables = take_private(container, from_files, substituted);
+            variables.append(&mut of_schedules);
             pack(container, &mut variables);
             let log_options = take_log_options(container, substituted);
             let mut store = |list: &mut Value, kind: &str, values: BTreeMap<String, String>| {
@@ -108,6 +112,23 @@ fn contains_any(text: &str, values: &BTreeSet<String>) -> bool {
     values
         .iter()
         .any(|value| value.len() >= SEARCHED_MIN_BYTES && text.contains(value))
+}
+
+/// Replaces the private words of the schedules' commands, and returns them by the names of their variables.
+fn take_scheduled_words(
+    schedules: &mut [Schedule],
+    substituted: &BTreeSet<String>,
+) -> BTreeMap<String, String> {
+    let words = schedules.iter_mut().flat_map(|it| &mut it.command);
+    let private = words
+        .filter(|word| contains_any(word, substituted))
+        .enumerate();
+    let hide = |(index, word): (usize, &mut String)| {
+        let name = format!("{ARGUMENT_PREFIX}SCHEDULE_{index}");
+        let value = std::mem::replace(word, argument_reference(&name));
+        (name, value)
+    };
+    private.map(hide).collect()
 }
 
 /// Removes the private options of a log driver that sends the output elsewhere, such as its token.

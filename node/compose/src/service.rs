@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_resources::extensions::{self, Extensions};
+use quorate_resources::profile::{self, Profile};
 use quorate_resources::stateful;
 use serde_json::{Value, json};
 
@@ -69,29 +70,61 @@ fn read_deploy(
     Ok(())
 }
 
-/// Translates the restart policy into the extension `completes_within`.
-fn completes_within_s(restart: &Item, deploy: &Item, is_server: bool) -> Result<u32> {
-    let of_swarm = deploy
-        .value
-        .get("restart_policy")
-        .map(|it| it["condition"].as_str().unwrap_or("any"));
-    let seconds = match of_swarm
-        .or(restart.text()?.as_deref())
-        .and_then(|it| it.split(':').next())
-        .unwrap_or_default()
-    {
-        "always" | "unless-stopped" | "any" => 0,
-        "no" | "none" | "false" => u32::MAX,
-        "" | "on-failure" => {
-            if is_server {
-                0
-            } else {
-                COMPLETES_WITHIN_S
-            }
+/// When a task that has exited is replaced.
+struct RestartPolicy {
+    /// Exit code 0 within this time ends the service.
+    completes_within_s: u32,
+    /// How often a task that has failed is replaced. `None` means without limit.
+    restarts_max: Option<u32>,
+}
+
+impl RestartPolicy {
+    /// Reads `restart`, or `deploy.restart_policy`, which takes precedence. `is_server` says that the service has a port or a domain.
+    fn read(restart: &Item, of_swarm: &mut Item, is_server: bool) -> Result<Self> {
+        let written = restart.text()?.unwrap_or_default();
+        let (mut condition, count) = written
+            .split_once(':')
+            .map_or((&*written, None), |(name, count)| (name, Some(count)));
+        let count = count.map(|it| {
+            it.trim()
+                .parse::<u32>()
+                .ok()
+                .filter(|_| condition == "on-failure")
+                .ok_or_else(|| {
+                    restart.error(
+                        "expected no, always, unless-stopped, on-failure or on-failure:NUMBER",
+                    )
+                })
+        });
+        let mut limit = count.transpose()?;
+        let swarm_condition;
+        if !of_swarm.value.is_null() {
+            swarm_condition = of_swarm
+                .take("condition")
+                .text()?
+                .unwrap_or_else(|| "any".to_owned());
+            condition = &swarm_condition;
+            limit = of_swarm.take("max_attempts").parse("a number")?;
         }
-        _ => return Err(restart.error("expected no, always, on-failure or unless-stopped")),
-    };
-    Ok(seconds)
+        // Docker reads a limit of 0 as no limit.
+        let limit = limit.filter(|it| *it > 0);
+        let (completes_within_s, restarts_max) = match condition {
+            "always" | "unless-stopped" | "any" => (0, limit),
+            "no" | "none" | "false" => (u32::MAX, Some(0)),
+            "on-failure" => (u32::MAX, limit),
+            "" if is_server => (0, None),
+            "" => (COMPLETES_WITHIN_S, None),
+            _ => {
+                return Err(restart.error(
+                    "expected no, always, unless-stopped, on-failure or on-failure:NUMBER",
+                ));
+            }
+        };
+        Ok(Self {
+            completes_within_s,
+            restarts_max,
+        })
+    }
 }
 
 /// Whether the service ends when its task exits with code 0.
@@ -150,7 +183,9 @@ impl Reader {
         read_deploy(&mut service, &mut deploy, &item.take("scale"), scale)?;
         let is_stateful = container["dockerLabels"][stateful::LABEL] == "true";
         let has_own_volumes = service.is_single() || is_stateful;
-        let site = domains::Site::read(name, &mut item, &deploy, &container);
+        let mut declared = item.take(domains::KEY);
+        self.schedules(&mut declared, &mut service)?;
+        let site = domains::Site::read(name, declared, &mut item, &deploy, &container);
         container["healthCheck"] = self.health_check(item.take("healthcheck"), is_awaited)?;
         let (cpu, mounts) = (
             self.resources(&mut item, deploy.take("resources"), &mut container)?,
@@ -158,15 +193,17 @@ impl Reader {
         );
         let has_devices = container["linuxParameters"]["devices"] != json!([]);
         if (mounts.has_host_data || has_devices) && !deploy.value["placement"].is_null() {
-            self.project.notes.risk(
-                &deploy.take("placement"),
-                "not applied, so the service may start on an instance without its data or devices",
-            );
+            let risk =
+                "not applied, so the service may start on an instance without its data or devices";
+            self.project.notes.risk(&deploy.take("placement"), risk);
         }
         service.has_host_data = mounts.has_host_data && service.is_single() && !is_stateful;
         if service.is_single() && !is_stateful {
-            let update = deploy.take("update_config");
-            service.stops_first = self.stops_first(update, mounts.writes_named_volume)?;
+            let order = self.stops_first(deploy.take("update_config"))?;
+            service.stops_first = order.unwrap_or(mounts.writes_named_volume);
+            if order.is_none() && !site.exposes_port() {
+                self.relations.unexposed.insert(name.to_owned());
+            }
         }
         service.definition = json!({"family": service.family, "cpu": cpu.map(|units| units.to_string()), "volumes": mounts.volumes});
         if !has_own_volumes
@@ -189,12 +226,13 @@ impl Reader {
         self.dependencies(&mut item, &mut service)?;
         let is_server = !service.ports.is_empty() || site.is_declared();
         self.sites.push(site);
-        let restart = item.take("restart");
-        self.note_partly_applied(&restart, &deploy.take("labels"))?;
-        self.extensions.completes_within = completes_within_s(&restart, &deploy, is_server)?;
-        service.runs_once = self.extensions.completes_within == u32::MAX;
-        container["essential"] =
-            (!self.relations.joins.contains_key(name) || !service.runs_once).into();
+        self.note_unread_labels(&deploy.take("labels"))?;
+        self.restart_policy(
+            (&item.take("restart"), deploy.take("restart_policy")),
+            is_server,
+            &mut container,
+            &mut service,
+        )?;
         let extensions = std::mem::take(&mut self.extensions);
         container["dockerLabels"][extensions::LABEL] = (extensions != Extensions::default())
             .then(|| json!(extensions).to_string())
@@ -207,12 +245,48 @@ impl Reader {
         Ok(service)
     }
 
-    /// Notes the parts of `restart` and `deploy.labels` that have no effect.
-    fn note_partly_applied(&mut self, restart: &Item, labels: &Item) -> Result<()> {
+    /// Translates the restart policy into the container's profile and extensions.
+    fn restart_policy(
+        &mut self,
+        (restart, mut of_swarm): (&Item, Item),
+        is_server: bool,
+        container: &mut Value,
+        service: &mut Service,
+    ) -> Result<()> {
+        let mut policy = RestartPolicy::read(restart, &mut of_swarm, is_server)?;
         let notes = &mut self.project.notes;
-        if restart.text()?.is_some_and(|it| it.contains(':')) {
-            notes.differs(restart, "the limit on retries is not applied");
+        if of_swarm
+            .value
+            .as_object()
+            .is_some_and(|rest| !rest.is_empty())
+        {
+            notes.differs(&of_swarm, "only `condition` and `max_attempts` are applied");
         }
+        let is_always_replaced =
+            service.replicas.is_none() || container["dockerLabels"][stateful::LABEL] == "true";
+        if is_always_replaced && policy.restarts_max.is_some() {
+            notes.differs(restart, "a global or stateful service is always restarted");
+            policy.restarts_max = None;
+        }
+        self.extensions.completes_within = policy.completes_within_s;
+        service.runs_once = policy.restarts_max == Some(0);
+        container["essential"] =
+            (!self.relations.joins.contains_key(&service.name) || !service.runs_once).into();
+        let profile = Profile {
+            restarts_max: policy.restarts_max,
+            ..Profile::default()
+        };
+        container["dockerLabels"][profile::LABEL] = profile.to_label().into();
+        // Only the control plane counts restarts.
+        if policy.restarts_max.is_some() {
+            container["dockerLabels"][extensions::OFFLINE_RESTART_LABEL] = "false".into();
+        }
+        Ok(())
+    }
+
+    /// Notes the entries of `deploy.labels` that have no effect.
+    fn note_unread_labels(&mut self, labels: &Item) -> Result<()> {
+        let notes = &mut self.project.notes;
         let entries = labels.clone().entries()?;
         if entries
             .iter()
@@ -223,12 +297,12 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads from `update_config` whether the old task stops before the new task starts.
-    fn stops_first(&mut self, mut update: Item, default: bool) -> Result<bool> {
+    /// Reads from `update_config` whether the old task stops before the new task starts, if the file says.
+    fn stops_first(&mut self, mut update: Item) -> Result<Option<bool>> {
         let stops_first = match update.take("order").text()?.as_deref() {
-            None => default,
-            Some("stop-first") => true,
-            Some("start-first") => false,
+            None => None,
+            Some("stop-first") => Some(true),
+            Some("start-first") => Some(false),
             Some(_) => return Err(update.error("the order must be stop-first or start-first")),
         };
         if update

@@ -209,7 +209,7 @@ impl<'a> Router<'a> {
                 services,
                 format!("{scheme}://{host}"),
                 port.map(u16::from),
-                None,
+                Default::default(),
                 options,
             )?;
         }

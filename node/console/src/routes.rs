@@ -79,6 +79,7 @@ fn route(cx: &Context) -> BoxFuture<'_, Result<Outcome>> {
         [] => overview::page(cx).boxed(),
         ["projects"] => projects::page(cx).boxed(),
         ["projects", name] => projects::detail(cx, name).boxed(),
+        ["projects", name, "versions", number] => projects::version(cx, name, number).boxed(),
         ["services"] => services::page(cx).boxed(),
         ["services", name] => service::page(cx, name, "").boxed(),
         ["services", name, tab] => service::page(cx, name, tab).boxed(),

@@ -11,7 +11,7 @@ use quorate_core::state::{Instance, InstanceStatus, Task, health};
 use quorate_core::{Command, IdGenerator};
 use quorate_services::Context;
 use quorate_services::fleet::hooks::{self, HookRun};
-use quorate_services::fleet::roll::{Member, Phase, Roll, Status, zone};
+use quorate_services::fleet::roll::{Member, Phase, Roll, Status, awaited_task, zone};
 use quorate_services::records::Record;
 use quorate_services::volumes::rows::{Job, JobKind, Volume};
 use quorate_services::volumes::start::Order;
@@ -126,8 +126,8 @@ fn check(roll: &Roll, cx: &Context<'_>, member: &mut Member, step: &mut FleetCha
         Phase::Draining if instance.status == InstanceStatus::Active => {
             failed("it was activated while it drained".to_owned())
         }
-        Phase::Draining => match cx.state.live_tasks_on(&instance.id).next() {
-            Some(task) => Progress::Waiting(format!("task {} ({}) to leave", task.id, task.group)),
+        Phase::Draining => match awaited_task(cx.state, instance.id, cx.now) {
+            Some(task) => Progress::Waiting(task),
             None if hooks::request(
                 cx,
                 instance.id,

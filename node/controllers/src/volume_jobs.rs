@@ -360,7 +360,9 @@ impl<'a> Pass<'a> {
                 .volumes
                 .iter_mut()
                 .for_each(|it| it.loaded_tree.clone_from(&it.saved.tree)),
-            Phase::Stopping => self.job.stopped_at = Some(self.cx.wall),
+            Phase::Starting => {
+                self.job.stopped_ms = self.job.stopped_at.map(|at| self.cx.wall.since_ms(at));
+            }
             Phase::Returning if !self.may_have_written() && self.is_reporting(self.job.worker) => {
                 self.transfer(|it| {
                     Some(Transfer::Switch {
@@ -372,7 +374,7 @@ impl<'a> Pass<'a> {
                 self.job.switched_after = None;
             }
             Phase::Pruning => self.complete_pruning(step)?,
-            Phase::Verifying | Phase::Copying | Phase::Starting | Phase::Returning => {}
+            Phase::Verifying | Phase::Copying | Phase::Stopping | Phase::Returning => {}
         }
         match self.job.phases.get(self.job.at + 1) {
             Some(Phase::Starting) if self.job.target.is_some_and(|id| !self.is_reporting(id)) => {
@@ -552,10 +554,9 @@ impl<'a> Pass<'a> {
             {
                 self.transfer(|_| Some(Transfer::Fence(is_holding)));
             }
-            self.job.stopped_ms = self
-                .job
-                .stopped_ms
-                .or(self.job.stopped_at.map(|at| self.cx.wall.since_ms(at)));
+            // The phase Starting extends this time until the new tasks run.
+            self.job.stopped_ms = self.job.stopped_at.map(|at| self.cx.wall.since_ms(at));
+            self.job.stopped_at.get_or_insert(self.cx.wall);
         }
     }
 

@@ -87,6 +87,13 @@ pub fn for_each_use(state: &State, mut visit: impl FnMut(&str, Option<&String>, 
     {
         of_service(visit, state, service);
     }
+    for (key, pin) in state.image_pins() {
+        visit(
+            &pin.image,
+            pin.digest.as_ref(),
+            &format!("a version of {}", key.id),
+        );
+    }
     let mut seen = BTreeSet::new();
     for task in state.tasks().filter(|it| it.holds_resources()) {
         let service = task.service.as_ref().map(|it| &it.name);
@@ -152,12 +159,9 @@ fn of_service(visit: Visit<'_>, state: &State, service: &Service) {
         for image in definition.iter().flat_map(|it| &it.spec.seed_images) {
             visit(image, None, &user);
         }
+        let digests = state.image_digests_of_revision(revision);
         for container in definition.iter().flat_map(|it| &it.spec.containers) {
-            visit(
-                &container.image,
-                revision.image_digests.get(&container.name),
-                &user,
-            );
+            visit(&container.image, digests.get(&container.name), &user);
         }
     }
     let of_hooks = service

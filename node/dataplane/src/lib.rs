@@ -38,7 +38,8 @@ pub use floating::FloatingAddress;
 pub use journal::JournalWriter;
 pub use process::{DNS_PORT, pid_file, run};
 pub use proxy::{
-    CONNECT_PORT, ListenerPort, PROXY_MARK, VIRTUAL_RANGE, fetch, listener_ports, matches,
+    CLIENT_MARK, CONNECT_PORT, ListenerPort, PROXY_MARK, RELAY_PORT, VIRTUAL_RANGE, fetch,
+    listener_ports, matches,
 };
 pub use quorate_resources::STABLE_RANGE;
 pub use security::{Boundaries, joins_members, matches_instances, real_range};

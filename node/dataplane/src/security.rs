@@ -144,6 +144,8 @@ pub(crate) struct Policy {
     /// The address and the subnet of each instance on the task network, by its id.
     hosts: BTreeMap<String, (Ipv4Addr, Ipv4Net)>,
     range: Option<Ipv4Net>,
+    /// This instance's subnet.
+    subnet: Option<Ipv4Net>,
     bridge: Option<Ipv4Net>,
     pub(crate) rule_removed_at: Option<tokio::time::Instant>,
 }
@@ -206,6 +208,7 @@ impl Policy {
                 _ => {}
             }
         }
+        self.subnet = table.own().map(|own| own.subnet);
         (self.range, self.bridge) = (
             table.own().map(|own| own.range),
             table.local().and_then(|local| local.bridge?.net()),
@@ -236,6 +239,34 @@ impl Policy {
 
     pub(crate) fn is_task(&self, address: Ipv4Addr) -> bool {
         self.tasks.contains_key(&address)
+    }
+
+    /// Whether a task is on this machine, which may have several agents.
+    pub(crate) fn is_local_task(&self, address: Ipv4Addr) -> bool {
+        let machine = |address: Ipv4Addr| {
+            self.hosts
+                .values()
+                .find(|it| it.1.contains(&address))
+                .map(|it| it.0)
+        };
+        let machines = machine(address).zip(self.subnet.and_then(|it| machine(it.network())));
+        self.is_task(address)
+            && machines
+                .is_some_and(|(its, own)| its == own || its.is_loopback() && own.is_loopback())
+    }
+
+    /// Whether a connection from this address comes from an instance's proxy. No interface has the first address of a subnet.
+    pub(crate) fn is_proxy(&self, address: Ipv4Addr) -> bool {
+        self.hosts.values().any(|it| it.1.network() == address)
+    }
+
+    /// Whether the address exists only inside a machine or on the task network.
+    pub(crate) fn is_on_a_machine(&self, address: Ipv4Addr) -> bool {
+        address.is_loopback()
+            || [self.range, self.bridge]
+                .iter()
+                .flatten()
+                .any(|it| it.contains(&address))
     }
 
     pub(crate) fn distance(&self, address: Ipv4Addr) -> Distance {

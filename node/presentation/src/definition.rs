@@ -29,6 +29,17 @@ pub fn needs_fargate(definition: &ecs::TaskDefinition, cluster: Option<&ecs::Clu
     required.iter().any(|one| one == "FARGATE") && (required.len() == 1 || has_no_capacity)
 }
 
+/// Sets a container's image. A user who names an image means what its tag is now, so the container loses its image pin.
+pub fn set_image(container: &mut Value, image: &str) {
+    container["image"] = image.into();
+    if let Some(labels) = container
+        .get_mut("dockerLabels")
+        .and_then(Value::as_object_mut)
+    {
+        labels.remove(quorate_resources::profile::PIN_LABEL);
+    }
+}
+
 /// Converts a task definition, or a whole DescribeTaskDefinition response with its tags, into a RegisterTaskDefinition request.
 pub fn registrable(mut given: Map<String, Value>) -> Map<String, Value> {
     if let Some(Value::Object(mut inside)) = given.remove("taskDefinition") {

@@ -66,28 +66,3 @@ pub fn describe_target(target: &Target) -> String {
     .collect();
     parts.join(", ")
 }
-
-/// The IAM role that starts a schedule's tasks if the user names no other role.
-pub const DEFAULT_ROLE: &str = "quorate-scheduler";
-
-/// The CreateRole and PutRolePolicy requests that create [`DEFAULT_ROLE`].
-#[must_use]
-pub fn default_role() -> [serde_json::Value; 2] {
-    use serde_json::json;
-    let policy = |statement: serde_json::Value| {
-        json!({"Version": "2012-10-17", "Statement": statement}).to_string()
-    };
-    let trust = policy(
-        json!([{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "scheduler.amazonaws.com"}}]),
-    );
-    // A task without an execution role gets its secrets with the rights of the principal that starts it.
-    let rights = policy(json!([
-        {"Effect": "Allow", "Action": ["ecs:RunTask", "s3:GetObject", "ssm:GetParameters", "secretsmanager:GetSecretValue"], "Resource": "*"},
-        {"Effect": "Allow", "Action": ["ecr:GetAuthorizationToken", "ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"], "Resource": "*"},
-        {"Effect": "Allow", "Action": "iam:PassRole", "Resource": "*", "Condition": {"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}},
-    ]));
-    [
-        json!({"RoleName": DEFAULT_ROLE, "AssumeRolePolicyDocument": trust}),
-        json!({"RoleName": DEFAULT_ROLE, "PolicyName": "run-tasks", "PolicyDocument": rights}),
-    ]
-}

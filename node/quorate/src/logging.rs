@@ -13,9 +13,9 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::failure::{Exit, Failure};
 
 /// The default filter: every decision of Quorate, and only problems of libraries. openraft warns of each heartbeat that a dead node misses, so it is
-/// limited further; Quorate logs the loss of a node once.
+/// limited further; Quorate logs the loss of a node once. jiff warns if the machine has no time zone files, although it has its own copy.
 pub(crate) const FILTER_DEFAULT: &str =
-    "warn,openraft=error,quorate=info,quorate_server=info,quorate_agent=info";
+    "warn,openraft=error,jiff=error,quorate=info,quorate_server=info,quorate_agent=info";
 
 /// The logging settings of a node or an agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

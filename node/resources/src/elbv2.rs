@@ -259,7 +259,28 @@ impl Protocol {
     }
 }
 
+/// On an HTTP target group: requests are forwarded as Traefik forwards them, and not as an Application Load Balancer does.
+pub const REVERSE_PROXY_ATTRIBUTE: &str = "quorate.reverse_proxy.enabled";
+/// With [`REVERSE_PROXY_ATTRIBUTE`]: the address ranges, separated by commas, whose forwarding headers are believed.
+pub const TRUSTED_PROXIES_ATTRIBUTE: &str = "quorate.reverse_proxy.trusted_proxies";
+/// On a target group: replaces the idle timeout of the balancer or the listener. With 0, a connection may be quiet while its peers live.
+pub const IDLE_TIMEOUT_ATTRIBUTE: &str = "quorate.idle_timeout.seconds";
+/// On a TCP or UDP target group: a task sees the client's address as the source of its connections.
+pub const CLIENT_ADDRESS_ATTRIBUTE: &str = "preserve_client_ip.enabled";
+/// The attribute of an agent whose proxy applies [`CLIENT_ADDRESS_ATTRIBUTE`].
+pub const CLIENT_ADDRESS_CAPABILITY: &str = "quorate.capability.client-addresses";
+
+/// The statuses that pass the health check which Quorate adds if the user names no path.
+pub const IMPLICIT_MATCHER: &str = "200-499";
+
 impl TargetGroup {
+    /// Whether the health check only asks if anything answers, as the checks of a domain and of a published port do by default.
+    pub fn has_implicit_check(&self) -> bool {
+        let codes = self.matcher.as_ref().and_then(|it| it.http_code.as_deref());
+        !self.health_check_protocol.is_http()
+            || self.health_check_path.as_deref() == Some("/") && codes == Some(IMPLICIT_MATCHER)
+    }
+
     pub fn deregistration_delay_s(&self) -> Option<u64> {
         self.attributes.get("deregistration_delay.timeout_seconds")
     }

@@ -83,6 +83,7 @@ pub mod fault;
 pub mod host_paths;
 pub mod ids;
 pub mod images;
+pub mod profile;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod route53;
 pub mod shared_ports;

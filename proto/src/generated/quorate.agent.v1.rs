@@ -1958,6 +1958,22 @@ pub struct Heartbeat {
     /// from the agent: the neighbours that have answered before, and no longer do
     #[prost(fixed32, repeated, tag = "26")]
     pub silent_neighbours: ::prost::alloc::vec::Vec<u32>,
+    /// from the node: the host paths that projects mount
+    #[prost(string, repeated, tag = "27")]
+    pub wanted_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// from the agent: the wanted paths that it has looked for
+    #[prost(message, repeated, tag = "28")]
+    pub host_paths: ::prost::alloc::vec::Vec<HostPath>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostPath {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub exists: bool,
+    /// a directory without entries
+    #[prost(bool, tag = "3")]
+    pub is_empty: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FaultOrders {

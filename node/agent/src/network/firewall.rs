@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use quorate_dataplane::{
-    Boundaries, CONNECT_PORT, Change, DNS_PORT, OwnNetwork, PROXY_MARK, STABLE_RANGE,
+    Boundaries, CLIENT_MARK, CONNECT_PORT, Change, DNS_PORT, OwnNetwork, PROXY_MARK, STABLE_RANGE,
     StableAddresses, VIRTUAL_RANGE, gateway, joins_members,
 };
 use quorate_proto::agent::table_entry::Value;
@@ -20,10 +20,16 @@ use super::boundaries::{self, RuleSet};
 use super::drains::Drains;
 use super::matches::{PortSide, list, peers, ports, set_name};
 use super::names::{OVERLAY, VETH_PREFIX, table_name};
+use super::netlink::REPLY_MARK;
 use super::perimeter::{self, Perimeter};
 use super::probe::probe_address;
 use super::resets::RESET_MARK;
 use super::translations::{self, Translations};
+
+/// The bit in a connection's mark which says that the proxy has opened the connection from its client's address.
+const CLIENT_CONNECTION: u32 = 0x400;
+/// The DNS queries that one task may send each second. AWS allows 1,024.
+const DNS_QUERIES_PER_S: u32 = 2000;
 
 /// Another instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -269,6 +275,7 @@ impl Firewall {
             "add set @T hosts { type ipv4_addr; }",
             "add set @T gateways { type ipv4_addr; }",
             "add set @T proxies { type ipv4_addr; }",
+            "add set @T dns_clients { type ipv4_addr; flags dynamic,timeout; timeout 10s; size 65535; }",
             "add chain @T ingress",
             "add chain @T egress",
         ]
@@ -334,7 +341,12 @@ impl Firewall {
         vec![
             format!("iifname {veth} fib saddr . iif oif missing drop"),
             format!("iifname != \"lo\" ip saddr {range} fib saddr . iif oif missing drop"),
+            // A flood would overflow the socket that all tasks share, before the server could apply their shares.
+            format!(
+                "ip daddr {gateway} udp dport {{ 53, {DNS_PORT} }} update @dns_clients {{ ip saddr limit rate over {DNS_QUERIES_PER_S}/second burst {DNS_QUERIES_PER_S} packets }} drop"
+            ),
             format!("iifname != {veth} accept"),
+            format!("ct mark & {CLIENT_CONNECTION} != 0 meta mark set {REPLY_MARK}"),
             "ct state established,related accept".to_owned(),
             format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 accept"),
             format!(
@@ -357,6 +369,7 @@ impl Firewall {
             "ct state established,related accept".to_owned(),
             // The proxy has already applied the security groups on behalf of its client.
             "ip saddr @proxies accept".to_owned(),
+            format!("meta mark {CLIENT_MARK} ct mark set ct mark | {CLIENT_CONNECTION} accept"),
             format!("meta mark {RESET_MARK} ct state untracked accept"),
             format!("ip daddr {} accept", probe_address(subnet)),
             format!("{to_tasks} jump ingress"),
@@ -379,7 +392,7 @@ impl Firewall {
     }
 
     /// Rewrites the source of the proxy's connections, and of traffic that leaves the task network.
-    fn source_nat_rules(&self, veth: &str) -> [String; 2] {
+    fn source_nat_rules(&self, veth: &str) -> [String; 3] {
         let OwnNetwork { subnet, range, .. } = self.own;
         // No interface has the subnet's first address, so nothing but a marked connection can come from it.
         let proxy = format!(
@@ -389,7 +402,12 @@ impl Firewall {
         let masquerade = format!(
             "ip saddr {subnet} oifname != {veth} oifname != {{ \"{OVERLAY}\", \"lo\" }} masquerade"
         );
-        [proxy, masquerade]
+        // The first translation wins, so this keeps the machine's own firewall from masquerading the client.
+        [
+            proxy,
+            format!("meta mark {CLIENT_MARK} snat to ip saddr"),
+            masquerade,
+        ]
     }
 
     fn host_elements(&self) -> Vec<String> {

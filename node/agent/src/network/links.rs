@@ -66,6 +66,10 @@ impl Links<'_> {
             Overlay::WireGuard => self.wireguard().await?,
         };
         self.set_gateway(&device).await?;
+        let loopback = existing(self.netlink, "lo").await?;
+        self.netlink
+            .route_replies(loopback.index, self.own.range)
+            .await?;
         let mut wanted = BTreeSet::from([
             Route {
                 destination: self.own.range,
@@ -372,6 +376,7 @@ pub(super) async fn remove(netlink: &Netlink, subnet: Ipv4Net, is_last: bool) ->
         }
     }
     if is_last {
+        netlink.unroute_replies().await?;
         if let Some(link) = netlink.link(OVERLAY).await? {
             netlink.delete_link(&link).await?;
         }

@@ -278,6 +278,14 @@ impl TaskNetwork {
             ..
         } = installed;
         let own = table.own();
+        // The stored table names the old subnet until it is gone, so that a removal which is interrupted can be repeated.
+        let mut removed = Ok(());
+        if before != own {
+            *subnet = None;
+            if let Some(old) = before.filter(|old| own.is_none_or(|own| own.subnet != old.subnet)) {
+                removed = subnet::remove(&self.netlink, old.subnet).await;
+            }
+        }
         // A full disk must not keep a security group from changing.
         let written = if own.is_some() || table.ingress().is_some() || journal.exists() {
             journal.write(&changes, table)
@@ -289,12 +297,7 @@ impl TaskNetwork {
                 self.checks.request(round);
             }
         }
-        if before != own {
-            *subnet = None;
-            if let Some(old) = before.filter(|old| own.is_none_or(|own| own.subnet != old.subnet)) {
-                subnet::remove(&self.netlink, old.subnet).await?;
-            }
-        }
+        removed?;
         let Some(own) = own else {
             return written.and(self.dataplane.ensure_for_ingress(table).await);
         };

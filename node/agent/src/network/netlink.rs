@@ -20,9 +20,10 @@ use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
     RouteType,
 };
+use rtnetlink::packet_route::rule::{RuleAction, RuleMessage};
 use rtnetlink::{
     Handle, LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard, NeighbourMessageBuilder,
-    RouteMessageBuilder,
+    RouteMessageBuilder, RuleMessageBuilder,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -32,6 +33,10 @@ use super::wireguard::Device;
 /// Marks our routes; `ip route show proto 81` lists them.
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(81);
 const VNI: u32 = 81;
+/// The mark on a task's replies to a client whose address the proxy has borrowed. The mark selects [`REPLY_TABLE`].
+pub(super) const REPLY_MARK: u32 = 0x0006_0000;
+/// The routing table that delivers such replies to the proxy. This is also the priority of its rule.
+const REPLY_TABLE: u32 = 81;
 /// The kernel interrupts a dump whose table changes meanwhile, as when containers start.
 const DUMP_ATTEMPTS: usize = 20;
 
@@ -281,6 +286,75 @@ impl Netlink {
             .map_err(failed("delete a route"))
     }
 
+    /// Delivers the packets with [`REPLY_MARK`] to local sockets, whatever their destination. `range` is left to the main table, which
+    /// the kernel may ask whether such a packet's source is valid.
+    pub(super) async fn route_replies(&self, loopback: u32, range: Ipv4Net) -> io::Result<()> {
+        let rules = self.handle.rule();
+        let added = rules
+            .add(reply_rule())
+            .execute()
+            .await
+            .map_err(failed("add a routing rule"));
+        if added
+            .as_ref()
+            .is_err_and(|it| it.kind() != io::ErrorKind::AlreadyExists)
+        {
+            return added;
+        }
+        let route = || {
+            RouteMessageBuilder::<Ipv4Addr>::new_static()
+                .table_id(REPLY_TABLE)
+                .protocol(PROTOCOL)
+        };
+        let local = route()
+            .kind(RouteType::Local)
+            .scope(RouteScope::Host)
+            .output_interface(loopback);
+        let others = route()
+            .kind(RouteType::Throw)
+            .destination_prefix(range.network(), range.prefix_len());
+        for message in [others, local] {
+            self.handle
+                .route()
+                .replace(message.build())
+                .execute()
+                .await
+                .map_err(failed("add a route"))?;
+        }
+        Ok(())
+    }
+
+    /// Removes what [`Self::route_replies`] has added, as far as it exists.
+    pub(super) async fn unroute_replies(&self) -> io::Result<()> {
+        let routes = self.handle.route();
+        let all = dump(|| routes.dump().match_family(AddressFamily::Inet).execute())
+            .await
+            .map_err(failed("list routes"))?;
+        for route in all.into_iter().filter(|it| {
+            u32::from(it.header.table) == REPLY_TABLE && it.header.protocol == PROTOCOL
+        }) {
+            routes
+                .del(route)
+                .execute()
+                .await
+                .map_err(failed("delete a route"))?;
+        }
+        let deleted = self
+            .handle
+            .rule()
+            .del(reply_rule())
+            .execute()
+            .await
+            .map_err(failed("delete a routing rule"));
+        deleted.or_else(|error| {
+            if error.kind() == io::ErrorKind::NotFound {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })
+    }
+
     /// Makes the permanent entries of a link equal to `wanted`.
     pub(super) async fn sync_neighbours(
         &self,
@@ -397,6 +471,15 @@ fn parse_route(message: &RouteMessage) -> Option<Route> {
         link,
         via,
     })
+}
+
+fn reply_rule() -> RuleMessage {
+    let rule = RuleMessageBuilder::<Ipv4Addr>::new()
+        .priority(REPLY_TABLE)
+        .fw_mark(REPLY_MARK);
+    rule.action(RuleAction::ToTable)
+        .table_id(REPLY_TABLE)
+        .build()
 }
 
 fn route_message(route: Route) -> RouteMessageBuilder<Ipv4Addr> {

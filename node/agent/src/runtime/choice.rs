@@ -109,6 +109,8 @@ pub struct ImageFacts {
     pub ports: Vec<String>,
     /// The image id, if the image was built or loaded locally and so cannot be pulled by other machines.
     pub local_id: Option<String>,
+    /// The digests under which the engine has pulled the image.
+    pub digests: Vec<String>,
 }
 
 /// Inspects a local image. Returns `None` if there is no engine or the engine lacks the image.
@@ -123,5 +125,11 @@ pub async fn inspect_image(config: &Config, image: &str) -> Option<ImageFacts> {
         volumes: declared.volumes.unwrap_or_default(),
         ports: declared.exposed_ports.unwrap_or_default(),
         local_id: found.id.filter(|_| is_local),
+        digests: found
+            .repo_digests
+            .iter()
+            .flatten()
+            .filter_map(|it| Some(it.split_once('@')?.1.to_owned()))
+            .collect(),
     })
 }

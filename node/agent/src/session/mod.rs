@@ -4,6 +4,7 @@
 //! A *duplicate* is an agent whose identity belongs to another agent, usually because its machine was cloned.
 
 mod dialer;
+mod host_paths;
 mod stream;
 mod timing;
 

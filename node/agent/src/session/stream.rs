@@ -43,6 +43,7 @@ struct InFlight {
     pull_orders: Option<Vec<wire::PullOrder>>,
     /// The reports in the last heartbeat that a deployment or a command waits for.
     awaited: Awaited,
+    paths: super::host_paths::PathSearch,
 }
 
 type Awaited = (
@@ -186,6 +187,7 @@ impl Session {
             check,
             proxy,
             pull_reports,
+            host_paths: stream.paths.report(),
             fault_reports: self.faults.iter().flat_map(Faults::reports).collect(),
             routed_tasks: network.map(|it| it.routed_tasks()).unwrap_or_default(),
             silent_neighbours: network.map(|it| it.silent_neighbours()).unwrap_or_default(),
@@ -216,6 +218,7 @@ impl Session {
             network.watch_neighbours(&heartbeat.neighbours);
         }
         stream.hook = heartbeat.hook;
+        stream.paths.ask(heartbeat.wanted_paths);
         (self.pulls)(stream.pull_orders.insert(heartbeat.pull_orders));
         let before = stream.volume_steps.replace(heartbeat.volume_steps);
         let has_new_steps = before != stream.volume_steps;

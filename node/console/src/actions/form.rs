@@ -7,7 +7,7 @@ use super::Outcome;
 use crate::api::{ApiCall, ApiError, Result};
 use crate::context::Context;
 use crate::ui::layout::Page;
-use crate::ui::widgets::{Tone, command, notice};
+use crate::ui::widgets::{Tone, command, message, notice};
 use crate::url::Url;
 
 pub(super) struct Form {
@@ -101,7 +101,7 @@ impl Form {
             return Ok(self.page(cx, 400).into());
         }
         Ok(submit.await.unwrap_or_else(|error| {
-            self.problem(Some(&error.message))
+            self.problem(Some(message(cx, &error.message)))
                 .page(cx, error.status)
                 .into()
         }))
@@ -110,6 +110,7 @@ impl Form {
     fn page(self, cx: &Context, status: u16) -> Page {
         let body = html! { (self.before) form.card.action method="post" action=(cx.here()) data-preview {
             input type="hidden" name="csrf" value=(cx.request.csrf);
+            (hidden_field("nonce", &nonce(cx)))
             div.fields { (self.fields) }
             div #problem role="alert" { @if let Some(problem) = &self.problem { (notice(Tone::Bad, problem)) } }
             div { p.hint { "Equivalent command" } div #command { (command(&self.command)) } }
@@ -118,6 +119,14 @@ impl Form {
         let mut page = Page::new(self.section, self.title, body).without_updates();
         page.status = status;
         page
+    }
+}
+
+/// Identifies one showing of a form, so that the server can recognize a form that is sent twice. It stays while the form shows errors.
+pub(super) fn nonce(cx: &Context) -> String {
+    match value(cx, "nonce", "") {
+        "" => uuid::Uuid::new_v4().to_string(),
+        sent => sent.to_owned(),
     }
 }
 

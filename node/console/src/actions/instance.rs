@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::pages::instances::describe;
 use crate::ui::format::counted;
 use crate::ui::list::{Columns, Kind, List};
-use crate::ui::widgets::{Tone, notice, shell};
+use crate::ui::widgets::{self, Tone, notice, shell};
 
 const SHORTFALLS_SHOWN: usize = 20;
 
@@ -47,7 +47,7 @@ pub(super) async fn drain(cx: &Context, id: &str) -> Result<Outcome> {
     )
     .destructive()
     .before(shown);
-    let form = form.fields(html! { p { "The instance will get no new tasks. Tasks that belong to services will move to other instances." } });
+    let form = form.fields(html! { p { "The instance will get no new tasks. The tasks of services will move to other instances where they can. A service whose data is on this instance stops last, and is down until you activate the instance." } });
     form.command(shell(
         &cx.cluster,
         &["quorate", "instance", "drain", id],
@@ -78,7 +78,7 @@ fn plan(cx: &Context, plan: &admin::Plan) -> Markup {
         @if shortfalls.is_empty() && plan.settled { (notice(Tone::Good, format!("Everything fits: {} would start and {} would stop.", count("START"), count("STOP")))) }
         @if !plan.settled { (notice(Tone::Warn, "The cluster would not settle. These are only the first moves.")) }
         @for one in shortfalls.iter().take(SHORTFALLS_SHOWN) { (notice(Tone::Bad, html! {
-            strong { (counted(one.missing_count as f64, "task")) " of " (one.service_name) " would not fit. " } @if let Some(message) = one.messages.first() { (message) }
+            strong { (counted(one.missing_count as f64, "task")) " of " (one.service_name) " would not fit. " } @if let Some(message) = one.messages.first() { "During the drain, the service would report: " (widgets::message(cx, message)) }
         })) }
         @if shortfalls.len() > SHORTFALLS_SHOWN { p.hint { "Tasks would also not fit for " (counted((shortfalls.len() - SHORTFALLS_SHOWN) as f64, "other service")) "." } }
         (List::new(cx, "Plan", moves).show("No task would move."))

@@ -6,7 +6,7 @@ use quorate_responses::ecs;
 use serde_json::{Value, json};
 
 use super::Outcome;
-use super::form::{Form, count, hidden_field, number_field, select_field, text_field, value};
+use super::form::{Form, count, nonce, number_field, select_field, text_field, value};
 use crate::api::{ApiCall, ApiError, Result, ecs};
 use crate::context::Context;
 use crate::pages::definitions;
@@ -37,10 +37,9 @@ pub(crate) fn any_service(cx: &Context) -> ApiCall {
 
 /// The fields that tasks and services share.
 pub(super) struct Launch {
-    pub(super) arn: String,
     pub(super) definition: String,
     pub(super) fields: Markup,
-    /// Null unless subnets or security groups were entered.
+    /// The subnets and security groups that were entered, or else those of the family's service. Null if there are none.
     pub(super) network: Value,
     pub(super) launch_type: Option<&'static str>,
     /// Makes a second submission of the same form idempotent.
@@ -57,10 +56,7 @@ impl Launch {
         let Some(first) = names.first() else {
             return Ok(None);
         };
-        let (definition, nonce) = (
-            value(cx, "definition", first),
-            uuid::Uuid::new_v4().to_string(),
-        );
+        let definition = value(cx, "definition", first);
         let (subnets, groups) = (value(cx, "subnets", ""), value(cx, "groups", ""));
         let ids = |typed: &str| {
             typed
@@ -82,29 +78,28 @@ impl Launch {
         let fields = html! {
             (select_field("Task definition", "definition", definition, &names))
             details open[has_network || needs_network] { summary { "Network, for a definition in awsvpc mode" } div.fields {
-                (text_field("Subnets", "subnets", subnets, false, "Ids, separated by commas."))
+                (text_field("Subnets", "subnets", subnets, false, "Ids, separated by commas. If both fields are empty, the network of the service that runs this family is used."))
                 (text_field("Security groups", "groups", groups, false, ""))
             } }
-            (hidden_field("token", &nonce))
         };
-        let network = has_network.then(|| json!({"awsvpcConfiguration": {"subnets": ids(subnets), "securityGroups": ids(groups)}}));
+        let mut network = has_network.then(|| json!({"awsvpcConfiguration": {"subnets": ids(subnets), "securityGroups": ids(groups)}}));
+        if needs_network && !has_network {
+            network = network_of_service(cx, &described.family).await;
+        }
         Ok(Some(Self {
             definition: definition.to_owned(),
-            arn: described.task_definition_arn.clone(),
             fields,
             network: network.into(),
             launch_type: needs_fargate(described, clusters.clusters.first().map(|it| &it.value))
                 .then_some("FARGATE"),
-            token: value(cx, "token", &nonce).to_owned(),
+            token: nonce(cx),
         }))
     }
 
     fn complete(&self, mut call: ApiCall) -> ApiCall {
         call.input["networkConfiguration"] = self.network.clone();
         call.input["launchType"] = self.launch_type.into();
-        call.input["clientToken"] = Some(self.token.as_str())
-            .filter(|token| !token.is_empty())
-            .into();
+        call.input["clientToken"] = self.token.as_str().into();
         call
     }
 
@@ -123,6 +118,18 @@ impl Launch {
             }
         }
     }
+}
+
+/// The network of the service that is named after a family, as the services of a project are.
+async fn network_of_service(cx: &Context, family: &str) -> Option<Value> {
+    let call = ecs(
+        "DescribeServices",
+        json!({"cluster": cx.cluster, "services": [family]}),
+    );
+    let mut found: Value = cx.send_if_allowed(call).await.ok()?;
+    found
+        .pointer_mut("/services/0/networkConfiguration")
+        .map(Value::take)
 }
 
 pub(super) fn needs_definition(cx: &Context, section: &'static str, title: &str) -> Outcome {

@@ -24,9 +24,14 @@ fn rollback_call(operation: &'static str, project: &Project, version: u64) -> Ap
 
 /// The numbers of the versions that the project can return to, newest first.
 fn targets(project: &Project) -> impl Iterator<Item = u64> {
-    let earlier = project.versions.iter().skip(1);
-    earlier
-        .filter(|it| it.status == Status::Applied && it.action != Action::Down)
+    // `down` deletes the secrets and files of the versions before it.
+    let since_down = project
+        .versions
+        .iter()
+        .take_while(|it| it.action != Action::Down);
+    since_down
+        .skip(1)
+        .filter(|it| it.status == Status::Applied)
         .map(|it| it.number)
 }
 

@@ -1,8 +1,8 @@
 //! Creates a schedule; runs, pauses and resumes a schedule or a rule.
 
 use maud::html;
-use quorate_presentation::schedule::{DEFAULT_ROLE, default_role, name};
-use quorate_responses::{admin, iam};
+use quorate_presentation::schedule::name;
+use quorate_responses::admin;
 use serde_json::json;
 
 use super::Outcome;
@@ -78,27 +78,9 @@ pub(super) async fn switch(cx: &Context, verb: &str) -> Result<Outcome> {
         .await
 }
 
+/// The call of Scheduler that a user must be allowed, to create a schedule.
 pub(crate) fn create_call() -> ApiCall {
     call("scheduler", "CreateSchedule", json!({"Name": "*"}))
-}
-
-async fn role_arn(cx: &Context, name: &str) -> Result<String> {
-    let get = |role: &str| call("iam", "GetRole", json!({"RoleName": role}));
-    if name == DEFAULT_ROLE && cx.check(&get(name)).await.is_err() {
-        let own: iam::GetRoleResponse = cx.send(get(&admin::scheduler_role(&cx.cluster))).await?;
-        return Ok(own.role.arn);
-    }
-
-    let found: iam::GetRoleResponse = match cx.send(get(name)).await {
-        Err(error) if name == DEFAULT_ROLE && matches!(error.status, 400 | 404) => {
-            let [role, policy] = default_role();
-            let created = cx.send(call("iam", "CreateRole", role)).await?;
-            cx.execute(call("iam", "PutRolePolicy", policy)).await?;
-            created
-        }
-        other => other?,
-    };
-    Ok(found.role.arn)
 }
 
 pub(super) async fn create(cx: &Context) -> Result<Outcome> {
@@ -107,46 +89,48 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     };
     let [name, cron, zone, role] = [
         ("name", ""),
-        ("cron", "0 3 * * ? *"),
+        ("cron", "0 3 * * *"),
         ("zone", "UTC"),
-        ("role", DEFAULT_ROLE),
+        ("role", ""),
     ]
     .map(|(name, default)| value(cx, name, default));
     let fields = html! {
         (text_field("Name", "name", name, true, "Letters, digits, - _ and ."))
-        (text_field("When", "cron", cron, true, "Minute, hour, day of month, month, day of week and year. Use ? for either the day of month or the day of week. Every 15 minutes: 0/15 * * * ? *"))
+        (text_field("When", "cron", cron, true, "Minute, hour, day of month, month and day of week, as in a crontab. Every 15 minutes: */15 * * * *. AWS's six fields work too."))
         (text_field("Time zone", "zone", zone, true, "Such as Europe/Berlin."))
         (launch.fields)
-        (text_field("Role", "role", role, true, "The IAM role that starts the task. The default role is created if needed, and may start any task. A team gets its cluster's role instead."))
+        (text_field("Role", "role", role, false, "The IAM role that starts the task. The default, quorate-scheduler, is created if needed, and may start any task. A team gets its cluster's role instead."))
     };
-    let network = &launch.network["awsvpcConfiguration"];
+    let ids = |field| {
+        Vec::from_iter(
+            value(cx, field, "")
+                .split([',', ' '])
+                .filter(|it| !it.is_empty())
+                .map(str::to_owned),
+        )
+    };
+    let request = admin::TaskScheduleRequest {
+        name: name.to_owned(),
+        cluster: Some(cx.cluster.clone()),
+        task_definition: launch.definition.clone(),
+        expression: admin::cron_expression(cron),
+        time_zone: Some(zone.to_owned()),
+        subnets: ids("subnets"),
+        security_groups: ids("groups"),
+        role: (!role.is_empty()).then(|| role.to_owned()),
+        client_token: Some(launch.token.clone()),
+        ..Default::default()
+    };
     let submit = async {
-        let groups = network["securityGroups"]
-            .as_array()
-            .filter(|it| !it.is_empty());
-        let network = (!network.is_null()).then(|| json!({"awsvpcConfiguration": {"Subnets": network["subnets"], "SecurityGroups": groups}}));
-        let prefix = launch
-            .arn
-            .split_once("task-definition/")
-            .unwrap_or_default()
-            .0;
-        let task = json!({"TaskDefinitionArn": format!("{prefix}task-definition/{}", launch.definition), "LaunchType": launch.launch_type, "NetworkConfiguration": network});
-        let input = json!({
-            "Name": name, "ScheduleExpression": format!("cron({cron})"), "ScheduleExpressionTimezone": zone, "FlexibleTimeWindow": {"Mode": "OFF"}, "ClientToken": launch.token,
-            "Target": {"Arn": format!("{prefix}cluster/{}", cx.cluster), "RoleArn": role_arn(cx, role).await?, "EcsParameters": task},
-        });
-        cx.execute(ApiCall {
-            input,
-            ..create_call()
-        })
-        .await?;
+        cx.execute(quorate("CreateTaskSchedule", json!(request)))
+            .await?;
         Ok(Outcome::Redirect(
             cx.url(&["schedules", "runs"])
                 .with("source", format!("schedule/default/{name}"))
                 .with("done", "schedule"),
         ))
     };
-    let command = create_command(cx, &launch, name, cron, zone, role);
+    let command = create_command(cx, &request, cron);
     Form::new(
         "schedules",
         "Create schedule".to_owned(),
@@ -160,40 +144,35 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
 }
 
 /// The `quorate schedule create` command that is equivalent to the form.
-fn create_command(
-    cx: &Context,
-    launch: &Launch,
-    name: &str,
-    cron: &str,
-    zone: &str,
-    role: &str,
-) -> String {
-    let network = &launch.network["awsvpcConfiguration"];
+fn create_command(cx: &Context, request: &admin::TaskScheduleRequest, cron: &str) -> String {
     let mut flags = vec![
         ("--cron", cron),
-        ("--time-zone", zone),
-        ("--role", if role == DEFAULT_ROLE { "" } else { role }),
+        (
+            "--time-zone",
+            request.time_zone.as_deref().unwrap_or_default(),
+        ),
+        ("--role", request.role.as_deref().unwrap_or_default()),
     ];
-    for (flag, member) in [
-        ("--subnet", "subnets"),
-        ("--security-group", "securityGroups"),
-    ] {
-        flags.extend(
-            network[member]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|it| Some((flag, it.as_str()?))),
-        );
-    }
+    flags.extend(request.subnets.iter().map(|it| ("--subnet", it.as_str())));
+    flags.extend(
+        request
+            .security_groups
+            .iter()
+            .map(|it| ("--security-group", it.as_str())),
+    );
+    let name = if request.name.is_empty() {
+        "NAME"
+    } else {
+        &request.name
+    };
     shell(
         &cx.cluster,
         &[
             "quorate",
             "schedule",
             "create",
-            if name.is_empty() { "NAME" } else { name },
-            &launch.definition,
+            name,
+            &request.task_definition,
         ],
         &flags,
     )

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use quorate_presentation::short;
 use quorate_responses::ecs;
+use quorate_responses::project::PROJECT_TAG;
 use serde_json::{Value, json};
 
 use super::form::{Form, count, hidden_field, number_field, select_field, text_field, value};
@@ -12,7 +13,7 @@ use crate::context::Context;
 use crate::pages::definitions;
 use crate::pages::service::deployments::{self, Deployment};
 use crate::pages::service::describe;
-use crate::ui::widgets::{button, primary_button, shell};
+use crate::ui::widgets::{Tone, button, notice, primary_button, shell};
 
 /// As many revisions as one call describes.
 const ROLLBACK_CANDIDATES_MAX: usize = 20;
@@ -56,6 +57,14 @@ fn form(cx: &Context, name: &str, verb: &'static str) -> Form {
         verb,
         cx.url(&["services", name]),
     )
+}
+
+/// Says what the next `quorate up` does to a change, if a project has deployed the service.
+fn project_notice(cx: &Context, service: &ecs::Service, effect: &str) -> Markup {
+    let tag = service.tags.iter().find(|tag| tag.key == PROJECT_TAG);
+    html! { @if let Some(tag) = tag { (notice(Tone::Warn, html! {
+        "This service belongs to the project " a href=(cx.url(&["projects", &tag.value])) { (tag.value) } ". The next " code { "quorate up" } " " (effect) "."
+    })) } }
 }
 
 /// The task definition to roll back to, from the last successful deployment before the newest deployment. If the newest
@@ -112,7 +121,13 @@ pub(crate) async fn offered(
         newest.is_some_and(|one| one.pause().is_some()) && cx.may(&continue_call(&arn, "")).await;
     let may_roll_back = match newest {
         Some(one) if one.is_in_progress() => cx.may(&stop_call(&arn)).await,
-        Some(one) => may_update && !one.0.status.starts_with("ROLLBACK"),
+        Some(one) => {
+            may_update
+                && !matches!(
+                    &*one.0.status,
+                    "ROLLBACK_REQUESTED" | "ROLLBACK_IN_PROGRESS"
+                )
+        }
         None => false,
     } && matches!(previous(cx, history, definition).await, Ok(Some(_)));
     let (may_delete, url) = (cx.may(&delete_call(cx, name)).await, |action| {
@@ -165,7 +180,8 @@ pub(super) async fn restart(cx: &Context, name: &str) -> Result<Outcome> {
 }
 
 pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
-    let current = describe(cx, name).await?.task_definition;
+    let service = describe(cx, name).await?;
+    let current = service.task_definition.clone();
     let described = definitions::describe(cx, &current).await?;
     let (mut source, containers) = (
         definitions::source(&described.json),
@@ -179,7 +195,10 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     );
     let place = names.iter().position(|one| *one == container);
     if let Some(place) = place {
-        source["containerDefinitions"][place]["image"] = image.into();
+        quorate_presentation::definition::set_image(
+            &mut source["containerDefinitions"][place],
+            image,
+        );
     }
     let problem = if image.is_empty() {
         Some("Enter an image.")
@@ -198,7 +217,9 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     } else {
         image.to_owned()
     };
+    let effect = "returns it to the image in the Compose file";
     let form = form(cx, name, "Deploy")
+        .before(project_notice(cx, &service, effect))
         .fields(fields)
         .problem(problem)
         .command(shell(
@@ -305,8 +326,9 @@ pub(super) async fn resume(cx: &Context, name: &str) -> Result<Outcome> {
 }
 
 pub(super) async fn delete(cx: &Context, name: &str) -> Result<Outcome> {
-    let running = describe(cx, name).await?.running_count;
-    let form = form(cx, name, "Delete").destructive().fields(
+    let service = describe(cx, name).await?;
+    let running = service.running_count;
+    let form = form(cx, name, "Delete").before(project_notice(cx, &service, "creates it again, unless you remove it from the Compose file")).destructive().fields(
         html! { p { "This stops all its tasks (" (running) " running), and cannot be undone." } },
     );
     form.command(shell(

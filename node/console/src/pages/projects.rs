@@ -3,12 +3,12 @@
 use maud::{Markup, html};
 use quorate_presentation::{short, short_task};
 use quorate_responses::project::{
-    Action, Project, ProjectList, ServiceState, Stage, Status, Version,
+    Action, Health, Project, ProjectList, ServiceState, Stage, Status, Version,
 };
 use serde_json::json;
 
 use crate::actions;
-use crate::api::{Result, quorate};
+use crate::api::{ApiError, Result, quorate};
 use crate::context::Context;
 use crate::ui::format::{joined, visible};
 use crate::ui::layout::Page;
@@ -71,16 +71,14 @@ pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
         .actions(offered))
 }
 
-/// The status of the newest version. A project whose version was applied is degraded while a service lacks tasks or has failed.
 fn status(project: &Project) -> &'static str {
-    let is_impaired = |it: &ServiceState| {
-        it.stage == Stage::Failed || !it.is_job && it.running_count < it.desired_count
-    };
-    match project.versions.first() {
-        Some(newest) if newest.status != Status::Applied => version_status(newest),
-        Some(newest) if newest.action == Action::Down => "Down",
-        _ if project.is_port_unreachable || project.services.iter().any(is_impaired) => "Degraded",
-        _ => "Applied",
+    match project.health {
+        Health::Applying => "Applying",
+        Health::Applied => "Applied",
+        Health::Degraded => "Degraded",
+        Health::Changed => "Changed",
+        Health::Failed => "Failed",
+        Health::Down => "Down",
     }
 }
 
@@ -127,6 +125,9 @@ fn notices(cx: &Context, project: &Project) -> Markup {
         })) }
         @if let Some(what) = &project.waiting_for { (notice(Tone::Busy, html! { strong { "Waiting: " } (message(cx, what)) })) }
         @if let Some(problem) = &project.port_problem { (notice(port_tone, message(cx, problem))) }
+        @for service in project.services.iter().filter(|it| !it.drift.is_empty()) { (notice(Tone::Warn, html! {
+            strong { (service.name) " was changed outside the file: " } (message(cx, &joined(&service.drift))) ". The next " code { "quorate up" } " restores the file's values."
+        })) }
         @for warning in &project.warnings { (notice(Tone::Warn, message(cx, warning))) }
     }
 }
@@ -226,8 +227,65 @@ fn versions(cx: &Context, project: &Project) -> Markup {
         .with("Submitted", Kind::Time, |it| it.submitted_at)
         .with("By", Kind::Arn, |it| &it.submitted_by)
         .with("Origin", Kind::Code, origin)
-        .with("Reason", Kind::Prose, |it| &it.reason);
+        .with("Reason", Kind::Prose, |it| &it.reason)
+        .link(|it| {
+            cx.link(&[
+                "projects",
+                &project.name,
+                "versions",
+                &it.number.to_string(),
+            ])
+        });
     List::new(cx, "Versions", columns)
         .prefix("versions.")
         .show("The project has no versions yet.")
+}
+
+/// One version: its images, and how it differs from the version before it.
+pub(crate) async fn version(cx: &Context, name: &str, number: &str) -> Result<Page> {
+    let call = quorate(
+        "DescribeProjects",
+        json!({"cluster": cx.cluster, "name": name, "withDetails": true}),
+    );
+    let project = cx
+        .read_one(
+            call,
+            |list: ProjectList| list.projects,
+            &format!("project {name}"),
+        )
+        .await?;
+    let found = project
+        .versions
+        .iter()
+        .find(|it| it.number.to_string() == number);
+    let version =
+        found.ok_or_else(|| ApiError::not_found("The project does not keep this version."))?;
+    let before = project
+        .versions
+        .iter()
+        .find(|it| it.number < version.number);
+    let title = before.map_or_else(
+        || "Changes".to_owned(),
+        |it| format!("Changes since version {}", it.number),
+    );
+    let changes = html! {
+        @for change in &version.changes { p { code { (visible(change, usize::MAX)) } } }
+        @if before.is_none() { p.empty { "This is the oldest version that is kept." } }
+        @else if version.changes.is_empty() { p.empty { "The file says the same as before." } }
+    };
+    let images = Vec::from_iter(&version.images);
+    let columns = Columns::of(&images)
+        .with("Container", Kind::Text, |it| it.0)
+        .with("Image", Kind::Code, |it| it.1);
+    let body = html! {
+        p { a href=(cx.url(&["projects", name])) { "All versions of " (name) } }
+        (card(&title, "", changes))
+        (List::new(cx, "Images", columns).show("This version has no services."))
+    };
+    Ok(Page::new(
+        "projects",
+        format!("{name}, version {}", version.number),
+        body,
+    )
+    .badge(badge(version_status(version))))
 }

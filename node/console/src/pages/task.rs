@@ -165,7 +165,11 @@ fn timeline(task: &ecs::Task, now_s: f64) -> Markup {
         ("Pulling images", task.pull_started_at),
         ("Starting containers", task.pull_stopped_at),
         ("Running", task.started_at),
-        ("Stopping", task.stopping_at),
+        (
+            "Stopping",
+            task.stopping_at
+                .filter(|at| task.execution_stopped_at.is_none_or(|end| *at < end)),
+        ),
         ("Cleaning up", task.execution_stopped_at),
         ("Stopped", task.stopped_at),
     ];
@@ -173,7 +177,10 @@ fn timeline(task: &ecs::Task, now_s: f64) -> Markup {
         .into_iter()
         .filter_map(|(name, start)| Some((name, start?)))
         .collect();
-    phases.sort_by(|a, b| a.1.total_cmp(&b.1));
+    // The machine's clock gives some times and a node's clock the others, so a phase may seem to begin before the previous phase.
+    for place in 1..phases.len() {
+        phases[place].1 = phases[place].1.max(phases[place - 1].1);
+    }
     let ends = phases
         .iter()
         .skip(1)

@@ -44,15 +44,12 @@ pub(crate) async fn describe(cx: &Context, name: &str) -> Result<admin::BackedUp
     .await
 }
 
-/// The current copies of the cluster's volumes. The list is empty if the user may not list them.
-async fn current_copies(cx: &Context) -> Vec<admin::VolumeCopy> {
+/// The current and the old copies of the cluster's volumes. The lists are empty if the user may not list them.
+async fn copies(cx: &Context) -> (Vec<admin::VolumeCopy>, Vec<admin::VolumeCopy>) {
     let call = quorate("ListVolumes", json!({"cluster": cx.cluster}));
     let list: admin::VolumeList = cx.read_if_allowed(call).await.unwrap_or_default();
-    list.copies
-        .into_iter()
-        .flatten()
-        .filter(|it| it.status == "CURRENT")
-        .collect()
+    let all = list.copies.into_iter().flatten();
+    all.partition(|it| it.status == "CURRENT")
 }
 
 /// A suffix that says what is wrong with a backup. It is empty if no fault is known.
@@ -72,7 +69,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         ))
         .await,
     )?;
-    let copies = current_copies(cx).await;
+    let (copies, _) = copies(cx).await;
     let sizes = BTreeMap::from_iter(
         copies
             .into_iter()
@@ -107,7 +104,8 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
     let volume = describe(cx, name).await?;
     let offered = actions::volume::offered(cx, &volume).await;
-    let copies = current_copies(cx).await;
+    let (copies, mut old) = copies(cx).await;
+    old.retain(|it| it.location.name == name);
     let copy = copies.iter().find(|it| it.location.name == name);
     let columns = Columns::of(&volume.backups)
         .with("Backup", Kind::Code, |it| &it.id)
@@ -125,18 +123,32 @@ pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
             .map(|(key, value)| (key.as_str(), value as &dyn maud::Render)),
     );
     let body = html! {
-        @if !volume.detail.is_empty() { (notice(Tone::Bad, &volume.detail)) }
+        @if !volume.detail.is_empty() { (notice(Tone::Bad, message(cx, &volume.detail))) }
         @if volume.needs_recovery && volume.hostname.is_some() { (notice(Tone::Bad, html! {
             "The volume's machine does not report. If the machine is gone for good, recover the volume from a backup:"
             (command(&shell(&cx.cluster, &["quorate", "volume", "recover", name], &[])))
         })) }
         @if let Some(job) = &volume.job { (notice(Tone::Busy, html! { a href=(cx.url(&["volumes", name, "jobs", &job.id])) { (progress(job)) } })) }
         div.columns { (card("Details", "", details(cx, &volume, copy))) (card("Settings", "", facts(&settings))) }
+        @if !old.is_empty() { (old_copies(cx, name, &old)) }
         (List::new(cx, "Backups", columns).show_read(empty_state("This volume has no backups yet. Make the first backup:", &format!("quorate volume backup {name} --cluster {}", cx.cluster))))
     };
     Ok(Page::new("volumes", name, body)
         .badge(badge(&volume.status))
         .actions(offered))
+}
+
+fn old_copies(cx: &Context, name: &str, copies: &[admin::VolumeCopy]) -> Markup {
+    let body = html! {
+        @for copy in copies { p {
+            (badge(&copy.status)) " " (copy.location.hostname)
+            @if let Some(generation) = copy.location.generation { ", generation " (generation) }
+            @if let Some(size) = copy.size_bytes { ", " (bytes(size)) }
+        } }
+        p.hint { "These copies keep their data until you delete them. This command lists them:" }
+        (command(&shell(&cx.cluster, &["quorate", "volume", "ls"], &[])))
+    };
+    card(&format!("Other copies of {name}"), "", body)
 }
 
 fn details(
@@ -149,6 +161,9 @@ fn details(
             .map_or_else(|| "Not measured yet".to_owned(), bytes)
     });
     let instance = copy.map(|it| resource(cx, &it.location.container_instance_arn));
+    let restore = html! { @if let Some(job) = &volume.last_restore {
+        a href=(cx.url(&["volumes", &volume.name, "jobs", &job.id])) { (moment(cx, job.started_at)) } " " (badge(&job.status))
+    } };
     facts(&[
         ("Size", &size.unwrap_or_default()),
         ("Machine", &volume.hostname.as_deref().unwrap_or("None")),
@@ -156,6 +171,7 @@ fn details(
         ("Mounted with", &links(cx, &volume.companions)),
         ("Next backup", &moment(cx, volume.next_backup_at)),
         ("Verified", &moment(cx, volume.verified_at)),
+        ("Restored", &restore),
     ])
 }
 

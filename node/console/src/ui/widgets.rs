@@ -22,12 +22,14 @@ impl Tone {
     /// The tone of any service's status, which may be in upper or lower case.
     pub(crate) fn of(status: &str) -> Self {
         match words(status).as_str() {
-            "Failed" | "Failing" | "Backup failed" | "Backup overdue" | "Backup unreadable"
-            | "No backup" | "Deployment failed" | "Rollback failed" | "Unhealthy" | "Alarm"
-            | "Disconnected" | "Runtime down" | "Unreachable" | "Timed out" | "Expired"
-            | "Blocked" | "Impaired" | "Silent" | "Backup missing" | "Backup unreachable"
-            | "No route" | "Not restored" | "Original running" | "Two clusters" => Self::Bad,
+            "Failed" | "Failing" | "Exited" | "Backup failed" | "Backup overdue"
+            | "Backup unreadable" | "No backup" | "Deployment failed" | "Rollback failed"
+            | "Unhealthy" | "Alarm" | "Disconnected" | "Runtime down" | "Unreachable"
+            | "Timed out" | "Expired" | "Blocked" | "Impaired" | "Silent" | "Backup missing"
+            | "Backup unreachable" | "No route" | "Not restored" | "Original running"
+            | "Two clusters" => Self::Bad,
             "Degraded"
+            | "Changed"
             | "Check backups"
             | "Copy not confirmed"
             | "Incomplete"
@@ -95,8 +97,15 @@ pub(crate) fn resource(cx: &Context, arn: &str) -> Markup {
     html! { @if let Some(link) = cx.link_to(arn) { a href=(link) { (if arn.contains(":task/") { short_task(arn) } else { short(arn) }) } } @else { (short(arn)) } }
 }
 
-/// Text in which each `task ID` is a link.
+/// Text in which each `task ID` is a link, and each command between backticks is code.
 pub(crate) fn prose(cx: &Context, text: &str) -> Markup {
+    let is_paired = text.matches('`').count().is_multiple_of(2);
+    html! { @for (place, part) in text.split(|it| is_paired && it == '`').enumerate() {
+        @if place % 2 == 1 { code { (part) } } @else { (with_task_links(cx, part)) }
+    } }
+}
+
+fn with_task_links(cx: &Context, text: &str) -> Markup {
     html! { @for (place, part) in text.split_inclusive("ask ").enumerate() {
         @let (id, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_hexdigit).count());
         @if place > 0 && id.len() == 32 { a.task-id href=(cx.url(&["tasks", id])) { (short_task(id)) } (rest) } @else { (part) }

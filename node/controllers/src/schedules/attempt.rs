@@ -1,8 +1,9 @@
 //! Acts on a run that is due: applies the overlap policy, starts its tasks, and stops them at their time limit. Pure.
 
 use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::Input;
 use quorate_core::run_request::decide;
-use quorate_core::state::{StopCode, TaskStatus};
+use quorate_core::state::{ServiceStatus, StopCode, TaskStatus};
 use quorate_core::{Command, IdGenerator, explain};
 
 use super::{Attempt, Change, calls};
@@ -11,6 +12,7 @@ use quorate_services::automation::target::{Invocation, OverlapPolicy, TargetKind
 use quorate_services::records::Record;
 use quorate_services::{Context, Intent};
 use quorate_services::{access, ecs};
+use serde_json::Value;
 
 const PAUSE_MAX_S: u64 = 15;
 /// The number of retries after an access denial. They take about half a minute, which allows a role's new policy to be applied.
@@ -19,6 +21,8 @@ pub(super) const DENIALS_MAX: u64 = 5;
 enum Refusal {
     /// The cluster lacks capacity. The run is retried until its deadline.
     NoRoom(String),
+    /// The run's service is between two versions. The run is retried until its deadline.
+    Deploying(String),
     Error(Exception),
 }
 
@@ -130,6 +134,8 @@ fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step:
             }
             (run.data.status, run.data.started_at, run.data.invocation) =
                 (Status::Running, Some(cx.now), None);
+            let has_retries = run.data.restarts.unwrap_or(0) < invocation.policies().retries;
+            run.data.on_failure = has_retries.then(|| invocation.clone());
             run.data.reason.clear();
             run.due_at = run
                 .data
@@ -145,6 +151,7 @@ fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step:
             PAUSE_MAX_S,
             format!("no room: {why}"),
         ),
+        Err(Refusal::Deploying(why)) => Run::retry(run, cx.now, u64::MAX, PAUSE_MAX_S, why),
         Err(Refusal::Error(error)) => refuse(cx, run, invocation, &error, step),
     }
 }
@@ -176,6 +183,39 @@ pub(super) fn refuse(
     );
 }
 
+/// The input of RunTask. A run that follows a service uses the last deployment that the service has completed.
+fn request(cx: &Context<'_>, invocation: &Invocation) -> Result<Input, Refusal> {
+    let mut input = invocation.run_task()?;
+    let Some(name) = invocation.policies().service else {
+        return Ok(input);
+    };
+    let cluster =
+        ecs::clusters::existing(cx, input.object().get("cluster").and_then(Value::as_str))?;
+    let service = ecs::services::named(cx, cluster, &name)?;
+    if service.status != ServiceStatus::Active {
+        return Err(Exception::service_not_found().into());
+    }
+    // The old image must not run on data that a newer image has opened.
+    let revision = service
+        .completed
+        .filter(|_| !service.has_newer_data)
+        .and_then(|id| cx.state.revision(id));
+    let revision = revision.ok_or_else(|| {
+        Refusal::Deploying(format!(
+            "the service {name} has not completed its deployment"
+        ))
+    })?;
+    input.put(
+        "taskDefinition",
+        cx.arn_scope.definition(&revision.spec.definition),
+    );
+    input.take("networkConfiguration");
+    if let Some(network) = revision.document.object().remove("networkConfiguration") {
+        input.put("networkConfiguration", network);
+    }
+    Ok(input)
+}
+
 /// Performs RunTask as the target's role. Places either all of the tasks or none.
 fn place(
     cx: &Context<'_>,
@@ -184,7 +224,7 @@ fn place(
 ) -> Result<Command, Refusal> {
     let (caller, input, operation) = (
         invocation.assume_role(cx)?,
-        invocation.run_task()?,
+        request(cx, invocation)?,
         quorate_services::find("ecs", "RunTask")?,
     );
     let cx = Context {

@@ -46,7 +46,14 @@ pub(super) fn record(cx: &Context<'_>, ended: &Record<RunningTask>, changes: &mu
             run.data.verdict.unwrap_or(Status::Succeeded),
             run.data.reason.clone(),
         );
-        Run::finish(&mut run, cx.now, status, reason);
+        // A task that a person has stopped stays stopped.
+        let was_stopped = task.is_some_and(|it| it.stop_code == Some(StopCode::UserInitiated));
+        match run.data.on_failure.take() {
+            Some(invocation) if status == Status::Failed && !was_stopped => {
+                Run::restart(&mut run, cx.now, invocation);
+            }
+            _ => Run::finish(&mut run, cx.now, status, reason),
+        }
     }
     changes.put(&run);
 }

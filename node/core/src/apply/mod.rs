@@ -12,6 +12,7 @@ mod capacity;
 mod clusters;
 mod definitions;
 mod emit;
+mod exits;
 mod impairment;
 mod instances;
 mod neighbours;

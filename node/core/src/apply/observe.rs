@@ -125,6 +125,10 @@ impl Applier<'_> {
                     container.status = ContainerStatus::Stopped;
                 }
                 task.desired = DesiredStatus::Stopped;
+                // A container can start and exit between two reports.
+                if task.containers.iter().any(|it| it.exit_code.is_some()) {
+                    self.note_run_on_data(task);
+                }
                 self.note_start_failure(task);
                 self.mark_stopped(task);
             }
@@ -132,6 +136,7 @@ impl Applier<'_> {
                 task.started_at = Some(self.now);
                 self.confirm_volumes(task);
                 self.note_start(task);
+                self.note_run_on_data(task);
                 task.last = TaskStatus::Running;
                 task.version += 1;
             }

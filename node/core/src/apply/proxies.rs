@@ -16,9 +16,9 @@ use crate::table::RowKey;
 /// How long after the deregistration delay a stop waits for a proxy that is connected but does not confirm.
 const CONFIRMATION_LIMIT_MS: u64 = 10 * 60 * 1000;
 
-/// The drain timeout of a task whose volume is on hold. It is short because no other task can take over the traffic, and a
+/// The drain timeout of a task whose traffic no other task takes over. It is short because the service is down meanwhile, and a
 /// connection pool never closes by itself.
-const HELD_DRAIN_MS: u64 = 2000;
+const OUTAGE_DRAIN_MS: u64 = 2000;
 
 impl Applier<'_> {
     pub(super) fn assign_proxy(
@@ -120,11 +120,19 @@ impl Applier<'_> {
             return;
         };
         let mut task = before.clone();
+        let has_profile = self.state.profile_of(&task).is_some();
         for target in &mut task.targets {
             target
                 .health
                 .iter_mut()
                 .for_each(|health| change(&target.spec.group, health));
+            target.is_implicit =
+                has_profile && rows::has_implicit_check(self.state, &target.spec.group);
+            target.passed_at = if target.is_implicit {
+                target.healthy_since()
+            } else {
+                None
+            };
         }
         if is_healthy(&before, now) && !is_healthy(&task, now) {
             self.note_loss(&task);
@@ -153,12 +161,28 @@ impl Applier<'_> {
         (task.last == TaskStatus::Running && !is_seeded(Bug::StopsBeforeDrain)).then(|| Drain {
             index: self.index,
             deadline: self.now.plus_ms(if self.state.has_held_volume(task) {
-                HELD_DRAIN_MS
+                OUTAGE_DRAIN_MS
+            } else if self.state.profile_of(task).is_some() && !self.has_stand_in(task) {
+                OUTAGE_DRAIN_MS.min(task.stop_timeout_ms)
             } else {
                 delay_ms + CONFIRMATION_LIMIT_MS
             }),
             released_at: None,
         })
+    }
+
+    /// Whether another task serves in the place of a task that stops. Nothing replaces a stateful replica before it has stopped.
+    fn has_stand_in(&self, task: &Task) -> bool {
+        let Some(service) = task.service_key().and_then(|key| self.state.service(&key)) else {
+            return false;
+        };
+        let mut others = self
+            .state
+            .live_tasks_of(&service.key)
+            .filter(|it| it.id != task.id);
+        task.replica.is_none()
+            && service.spec.desired_count > 0
+            && others.any(|it| is_healthy(it, self.now))
     }
 
     pub(super) fn release_tasks(&mut self, tasks: &[TaskId]) -> Reply {

@@ -117,6 +117,7 @@ impl Applier<'_> {
             balance: Balance::default(),
             replicas: Vec::new(),
             stable_address: earlier.and_then(|service| service.stable_address),
+            has_newer_data: false,
         }
     }
 
@@ -264,6 +265,11 @@ impl Applier<'_> {
         if let Some(deploy) = &update.deploy {
             self.begin_deployment(&mut service, deploy);
         }
+        if service.spec.desired_count != found {
+            for one in &mut service.deployments {
+                (one.exits, one.final_exit) = (None, None);
+            }
+        }
         task_sets::mark_rescaled_sets(&mut service, found, self.now);
         service.updates += 1;
         self.put_updated(service);
@@ -407,5 +413,7 @@ pub(super) fn deployment(
         failed_at: None,
         set: None,
         traffic: None,
+        exits: None,
+        final_exit: None,
     }
 }

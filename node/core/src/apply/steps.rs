@@ -1,11 +1,10 @@
-//! Applies or rejects a scheduler's step for a service as a whole, and updates a service when its tasks change.
+//! Applies or rejects a scheduler's step for a service as a whole, and marks services as due.
 
 use quorate_bugs::{Bug, is_seeded};
 
+use super::Applier;
 use super::services::deployment;
 use super::tasks::Origin;
-use super::{Applier, task_sets};
-use crate::StateVersion;
 use crate::command::{
     Change, NewEvent, NewTask, NewWaiting, Rejection, Reply, ServiceStart, ServiceStep,
     ServiceStop, Transition,
@@ -13,8 +12,6 @@ use crate::command::{
 use crate::events::Action;
 use crate::ids::{ClusterName, DeploymentId, InstanceId, ServiceKey, TaskId};
 use crate::monitoring::ALARM;
-use crate::restoration::Restoration;
-use crate::state::health::was_steady;
 use crate::state::{
     Deployment, EVENTS_KEPT, Membership, RecentEvent, Rollback, Rollout, RolloutStatus, Service,
     ServiceEvent, ServiceStatus, Stability, StopCode, Task, Topic,
@@ -243,7 +240,7 @@ impl Applier<'_> {
         }
     }
 
-    fn set_desired_count(&mut self, service: &mut Service, count: u64) {
+    pub(super) fn set_desired_count(&mut self, service: &mut Service, count: u64) {
         if service.spec.desired_count != count {
             service.spec.desired_count = count;
             self.note_action(&service.key, Action::DesiredCountUpdated);
@@ -277,6 +274,7 @@ impl Applier<'_> {
             one.rollout_reason = format!("ECS deployment {id} completed.");
         });
         service.completed = Some(id);
+        service.has_newer_data = false;
         self.end_rollout(service, id, RolloutStatus::Successful, "");
         if let Some(failed) = service.rolling_back.take() {
             let reason = self
@@ -461,95 +459,6 @@ impl Applier<'_> {
         {
             self.mark_service_due(&key);
         }
-    }
-
-    /// Records that a service lost a task: the task is stopping, has ended or is no longer healthy.
-    pub(super) fn note_loss(&mut self, task: &Task) {
-        if let Some(mut service) = self.service_of(task) {
-            self.count_loss(&mut service, task);
-            self.put_service(service);
-        }
-    }
-
-    /// Records the end of a service's task. An unrequested end counts as a deployment failure, unless the task had been healthy for a while.
-    pub(super) fn note_end(&mut self, task: &Task) {
-        let Some(mut service) = self.service_of(task) else {
-            return;
-        };
-        let was_stop_requested = task.stopping_at.is_some() || self.is_from_backup(task);
-        let is_own_fault = match task.stop_code {
-            Some(StopCode::TaskFailedToStart | StopCode::EssentialContainerExited) | None => true,
-            Some(
-                StopCode::UserInitiated
-                | StopCode::ServiceSchedulerInitiated
-                | StopCode::SpotInterruption
-                | StopCode::TerminationNotice
-                | StopCode::InfrastructureHealth,
-            ) => false,
-        };
-        let member = task.service.as_ref().map(|member| member.deployment);
-        if !was_stop_requested && self.has_completed(&service, task) {
-            let (count, mut document) = (
-                service.spec.desired_count.saturating_sub(1),
-                service.document.object(),
-            );
-            document.insert("desiredCount".to_owned(), count.into());
-            (service.document, service.updates, service.steps) = (
-                crate::documents::Document::new(&document),
-                service.updates + 1,
-                service.steps + 1,
-            );
-            self.set_desired_count(&mut service, count);
-        } else if let Some(id) = member
-            && is_own_fault
-            && !was_stop_requested
-            && !was_steady(task, self.now)
-        {
-            self.add_failure(&mut service, id);
-        }
-        self.count_loss(&mut service, task);
-        self.put_service(service);
-    }
-
-    fn count_loss(&self, service: &mut Service, task: &Task) {
-        service.losses += 1;
-        if let Some(member) = &task.service {
-            task_sets::mark_stabilizing(service, member.deployment, self.now);
-        }
-    }
-
-    /// Whether a run-once task finished successfully. A server also exits with 0 when its machine shuts down, so the exit does
-    /// not count after a reboot, or if the agent was disconnected in the meantime.
-    fn has_completed(&self, service: &Service, task: &Task) -> bool {
-        let (state, since) = (&*self.state, task.created_at);
-        state.version() >= StateVersion::COMPOSE
-            && task.replica.is_none()
-            && (state.version() < StateVersion::NEIGHBOURS
-                || task.stop_code == Some(StopCode::EssentialContainerExited))
-            && task
-                .containers
-                .iter()
-                .filter(|it| it.essential)
-                .map(|it| it.exit_code)
-                .eq([Some(0)])
-            && service.spec.scheduling == crate::documents::Scheduling::Replica
-            && service.primary().map(|it| it.id) == task.service.as_ref().map(|it| it.deployment)
-            && state
-                .instance(&task.instance)
-                .is_some_and(|it| it.is_reporting() && it.connection_changed_at <= since)
-            && state.definition(&task.definition).is_some_and(|it| {
-                self.now.since_ms(since) / 1000
-                    < it.features()
-                        .containers
-                        .first()
-                        .map_or(0, |first| first.extensions.completes_within.into())
-            })
-    }
-
-    /// Whether the task comes from a restored backup. The original cluster may have stopped it after the backup.
-    fn is_from_backup(&self, task: &Task) -> bool {
-        self.state.version() >= StateVersion::NEIGHBOURS
-            && Restoration::of(self.state).is_some_and(|it| task.created_at <= it.state_at)
     }
 
     pub(super) fn service_of(&self, task: &Task) -> Option<Service> {

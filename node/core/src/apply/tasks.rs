@@ -12,7 +12,7 @@ use crate::ids::{InstanceId, ProviderName, TaskId};
 use crate::state::health::{CONFIRMATION_CAPABILITY, is_checked};
 use crate::state::{
     Confirmation, Container, ContainerStatus, DefinitionStatus, DesiredStatus, Health, Instance,
-    Membership, StopCode, Task, TaskStatus, TokenRecord, WaitingTask,
+    Membership, Revision, StopCode, Task, TaskStatus, TokenRecord, WaitingTask,
 };
 
 /// Reorders the ids nondeterministically, for the seeded bug [`Bug::HashOrder`].
@@ -206,6 +206,24 @@ impl Applier<'_> {
         self.is_resilient() && self.state.instance(&id).is_some_and(can_confirm)
     }
 
+    /// Whether a new task need not pass an implicit check: its deployment has completed, and no task that it may replace passes the
+    /// check now. An application may have closed a side port, which must not hold up a drain.
+    fn is_check_moot(&self, revision: &Revision, group: &str) -> bool {
+        let state = &*self.state;
+        let mut healths = state
+            .live_tasks_of(&revision.service)
+            .flat_map(Task::target_healths);
+        state.is_migrated()
+            && state
+                .definition(&revision.spec.definition)
+                .is_some_and(|it| it.features().profile.is_some())
+            && state
+                .service(&revision.service)
+                .is_some_and(|it| it.completed == Some(revision.id))
+            && rows::has_implicit_check(state, group)
+            && !healths.any(|(other, health)| other == group && health.status == Health::Healthy)
+    }
+
     fn new_task(&self, new: &NewTask, service: Option<Membership>) -> Task {
         let instance = self.state.instance(&new.instance);
         let instance = instance.expect("checked in check_all");
@@ -215,7 +233,12 @@ impl Applier<'_> {
         let specs = revision.iter().flat_map(|one| &one.spec.balancing.targets);
         let targets = specs
             .filter(|one| rows::exists(self.state, &one.group))
-            .map(TaskTarget::new)
+            .map(|spec| {
+                let mut target = TaskTarget::new(spec);
+                target.spec.is_optional |=
+                    revision.is_some_and(|it| self.is_check_moot(it, &spec.group));
+                target
+            })
             .collect();
         Task {
             id: new.id,

@@ -92,6 +92,13 @@ pub fn drain_ms(state: &State, group: &str) -> u64 {
     stated().unwrap_or(CONNECT_DRAIN_S) * 1000
 }
 
+/// See [`TargetGroup::has_implicit_check`].
+pub(crate) fn has_implicit_check(state: &State, group: &str) -> bool {
+    row(state, group)
+        .and_then(Row::read::<TargetGroup>)
+        .is_some_and(|it| it.has_implicit_check())
+}
+
 /// The transport protocols of a listener or a target group.
 pub fn transports(protocol: elbv2::Protocol) -> impl Iterator<Item = Protocol> {
     let each = protocol.transports().iter();

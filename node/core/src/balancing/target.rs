@@ -57,6 +57,13 @@ pub struct TaskTarget {
     pub spec: TargetSpec,
     /// Absent for Service Connect, which goes by the containers' health.
     pub health: Option<TargetHealth>,
+    /// Whether the group's health check is one that the user did not write. Such a check steers traffic, and the task is not
+    /// healthy before it has passed once. It never makes the task unhealthy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_implicit: bool,
+    /// When the task first passed an implicit check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passed_at: Option<Millis>,
 }
 
 impl TaskTarget {
@@ -67,7 +74,18 @@ impl TaskTarget {
                 route: None,
                 ..spec.clone()
             },
+            is_implicit: false,
+            passed_at: None,
         }
+    }
+
+    /// Since when the target counts as healthy for its task.
+    pub(crate) fn healthy_since(&self) -> Option<Millis> {
+        let passing = self
+            .health
+            .as_ref()
+            .filter(|it| it.status == Health::Healthy);
+        self.passed_at.or(passing.map(|it| it.since))
     }
 }
 
@@ -179,18 +197,25 @@ impl Task {
             .filter_map(|one| Some((one.spec.group.as_str(), one.health.as_ref()?)))
     }
 
-    /// The target groups that determine the task's health, each with the task's health in that group.
-    pub fn required_healths(&self) -> impl Iterator<Item = (&str, &TargetHealth)> {
+    /// The targets that must pass their checks before the task is healthy.
+    pub(crate) fn required_targets(&self) -> impl Iterator<Item = &TaskTarget> {
         self.targets
             .iter()
-            .filter(|one| !one.spec.is_optional)
+            .filter(|one| !one.spec.is_optional && one.health.is_some())
+    }
+
+    /// The target groups that determine the task's health, each with the task's health in that group.
+    pub fn required_healths(&self) -> impl Iterator<Item = (&str, &TargetHealth)> {
+        self.required_targets()
             .filter_map(|one| Some((one.spec.group.as_str(), one.health.as_ref()?)))
     }
 
-    /// The first required target group in which the task is unhealthy.
+    /// The first target group whose check makes the task unhealthy.
     #[must_use]
     pub fn unhealthy_target(&self) -> Option<(&str, &TargetHealth)> {
-        self.required_healths()
+        self.required_targets()
+            .filter(|one| !one.is_implicit)
+            .filter_map(|one| Some((one.spec.group.as_str(), one.health.as_ref()?)))
             .find(|(_, health)| health.status == Health::Unhealthy)
     }
 }

@@ -15,7 +15,7 @@ use super::rules::Constraint;
 use crate::documents::{PortSpec, Protocol};
 use crate::ids::InstanceId;
 use crate::network::NetworkObstacle;
-use crate::state::{DataHome, HostPort, InstanceStatus, VolumeBlock};
+use crate::state::{DataHome, HostPort, InstanceStatus, PathNeed, VolumeBlock};
 
 /// Why an instance does not take a task. Printed as ECS's failure reason (RunTask, StartTask).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub enum Refusal {
     Volume(String, InstanceId),
     /// The task has written to its machine before, and that machine is another instance.
     LocalData(DataHome),
+    /// The instance lacks a host path that another instance has.
+    Path(PathNeed),
     /// The instance has an old copy of this sticky volume, and its agent cannot keep generations apart.
     OldCopy(String),
     /// The instance has the replica with this index of the same stateful service.
@@ -99,6 +101,7 @@ impl Refusal {
                 )
             }
             Self::VolumeBlocked(block) => block.to_string(),
+            Self::Path(need) => need.to_string(),
             Self::Platform(image) => image.to_string(),
             Self::Network(obstacle) => obstacle.to_string(),
             Self::OtherReplica(index) => {
@@ -127,9 +130,11 @@ impl fmt::Display for Refusal {
             Self::NotActive => "INACTIVE",
             Self::AgentDisconnected => "AGENT",
             Self::RuntimeDown => "CONTAINER_RUNTIME",
-            Self::Volume(..) | Self::LocalData(_) | Self::OldCopy(_) | Self::VolumeBlocked(_) => {
-                "VOLUME"
-            }
+            Self::Volume(..)
+            | Self::LocalData(_)
+            | Self::Path(_)
+            | Self::OldCopy(_)
+            | Self::VolumeBlocked(_) => "VOLUME",
             Self::Overcommitted | Self::Memory => "RESOURCE:MEMORY",
             Self::Cpu => "RESOURCE:CPU",
             Self::Ports(_) | Self::PortTaken(_) => "RESOURCE:PORTS",
@@ -190,6 +195,14 @@ fn check_pool(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Re
     let mut old_copies = problem.need.old_copies.iter();
     if let Some((name, _)) = old_copies.find(|(_, id)| *id == candidate.instance.id) {
         return Err(Refusal::OldCopy(name.clone()));
+    }
+    if let Some(path) = problem
+        .need
+        .paths
+        .iter()
+        .find(|it| !it.is_met_by(candidate.instance))
+    {
+        return Err(Refusal::Path(path.clone()));
     }
     let mut replicas = problem.need.other_replicas.iter();
     if let Some((_, index)) = replicas.find(|(id, _)| *id == candidate.instance.id) {

@@ -42,7 +42,7 @@ impl ImagePlatforms {
             Some(Self::of(
                 state,
                 state.definition(&it.spec.definition)?,
-                &it.image_digests,
+                &state.image_digests_of_revision(it),
             ))
         };
         state.revision(id).and_then(of_revision).unwrap_or_default()

@@ -1,6 +1,6 @@
 //! The input and the result of placement.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::ImagePlatforms;
 use crate::documents::definition::features::S3_CAPABILITY;
@@ -9,8 +9,8 @@ use crate::ids::{ClusterName, InstanceId};
 use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
 use crate::placement::{Constraint, Refusal, Rules};
 use crate::state::{
-    COPIES_CAPABILITY, DataHome, HostPort, Instance, InstanceStatus, State, TaskDefinition,
-    VolumeBlock,
+    COPIES_CAPABILITY, DataHome, HostPort, Instance, InstanceStatus, PathNeed, State,
+    TaskDefinition, VolumeBlock,
 };
 use crate::version::StateVersion;
 
@@ -48,6 +48,8 @@ pub struct Need {
     pub attributes: Vec<String>,
     /// Its images from the cluster's registry, whose architectures are known.
     pub platforms: Vec<ImagePlatforms>,
+    /// Its host paths that only some instances have.
+    pub paths: Vec<PathNeed>,
     /// Its sticky volumes that are tied already, each with the instance that holds it.
     pub volumes: Vec<(String, InstanceId)>,
     /// Its sticky volumes that must start empty, each with an instance whose agent would use an old copy instead.
@@ -97,6 +99,7 @@ impl Need {
                 .collect(),
             attributes: attributes.to_vec(),
             platforms: Vec::new(),
+            paths: Vec::new(),
             volumes: Vec::new(),
             old_copies: Vec::new(),
             other_replicas: Vec::new(),
@@ -133,7 +136,12 @@ impl Need {
                 definition.writes_alone(name, overrides),
             );
         }
-        need.platforms = ImagePlatforms::of(state, definition, &BTreeMap::new());
+        need.platforms = ImagePlatforms::of(
+            state,
+            definition,
+            &state.image_digests(cluster, definition, None),
+        );
+        need.paths = state.path_needs(cluster, definition);
         need.avoided = state.avoided_by(&definition.id);
         need.confinement = match (state.confinement(), definition.spec.network_mode) {
             (None, _) => Confinement::Unneeded,

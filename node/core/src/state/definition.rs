@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use quorate_resources::profile::Profile;
 use serde::{Deserialize, Serialize};
 
+use super::{State, Task};
 use crate::documents::definition::privileges::{TASK_ROLE_CAPABILITY, role_key};
 use crate::documents::{
     DefinitionSpec, Document, FeatureCache, Features, Launch, NetworkMode, Overrides, Tags,
@@ -143,6 +145,19 @@ impl TaskDefinition {
             .iter()
             .filter(|one| one.has_dependencies);
         self.spec.stop_timeout_ms() * (1 + dependents.count() as u64)
+    }
+}
+
+impl State {
+    /// Set for a task that behaves as under Docker Compose.
+    #[must_use]
+    pub fn profile_of(&self, task: &Task) -> Option<&Profile> {
+        let profile = self
+            .definition(&task.definition)?
+            .features()
+            .profile
+            .as_ref();
+        profile.filter(|_| self.is_migrated())
     }
 }
 

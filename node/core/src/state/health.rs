@@ -48,11 +48,11 @@ pub fn steady_at(task: &Task) -> Option<Millis> {
 
 /// Since when the task has had no failing check: its start, or when the last of its checks and targets became healthy.
 fn healthy_since(task: &Task) -> Option<Millis> {
-    let started_at =
-        task.required_healths()
-            .try_fold(task.started_at?, |latest, (_, target)| {
-                (target.status == Health::Healthy).then_some(latest.max(target.since))
-            })?;
+    let started_at = task
+        .required_targets()
+        .try_fold(task.started_at?, |latest, target| {
+            Some(latest.max(target.healthy_since()?))
+        })?;
     if !task.has_health_check() {
         return Some(started_at);
     }

@@ -11,10 +11,13 @@ mod claim;
 mod cluster;
 mod counts;
 mod definition;
+mod drain_order;
 mod expiring_map;
 pub mod health;
 mod health_status;
+mod host_paths;
 pub(crate) mod hosting;
+mod image_pin;
 mod impairment;
 mod instance;
 mod local_data;
@@ -53,6 +56,8 @@ use counts::Counts;
 pub use definition::{DefinitionStatus, FamilyRecord, TaskDefinition};
 use expiring_map::ExpiringMap;
 pub use health_status::Health;
+pub use host_paths::{FoundPaths, PathContent, PathNeed, WantedPaths};
+pub use image_pin::ImagePin;
 pub(crate) use impairment::FAILURES_KEPT;
 pub use impairment::{Impairment, MachineHealth, StartFailure};
 pub use instance::{Instance, InstanceStatus, InstanceVersion, RuntimeOutage};
@@ -65,7 +70,7 @@ pub use replica::{Replica, ReplicaRecord, ReplicaStatus, replica_host, service_h
 pub use resources::{HostPort, PortBinding, PortRange, Resources};
 pub use rollout::{Pause, PauseStatus, Revision, Rollback, RolloutStatus, ServiceDeployment};
 pub use service::{
-    Deployment, EVENTS_KEPT, ROLLOUTS_KEPT, RecentEvent, Rollout, Service, ServiceEvent,
+    Deployment, EVENTS_KEPT, FinalExit, ROLLOUTS_KEPT, RecentEvent, Rollout, Service, ServiceEvent,
     ServiceStatus, Topic,
 };
 pub use task::{

@@ -6,7 +6,7 @@ use super::task_set::TaskSet;
 use super::{Balance, ReplicaRecord};
 use crate::balancing::Traffic;
 use crate::documents::{Controller, Document, Scheduling, ServiceSpec, Tags};
-use crate::ids::{DefinitionId, DeploymentId, ServiceKey};
+use crate::ids::{DefinitionId, DeploymentId, ServiceKey, TaskId};
 use crate::time::Millis;
 
 /// ECS keeps this many events of a service.
@@ -90,6 +90,43 @@ pub struct Deployment {
     /// How far it has shifted traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic: Option<Traffic>,
+    /// How many of its tasks have exited with a failure, if its definition limits restarts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exits: Option<u64>,
+    /// Set once the limit on restarts is reached. The deployment then starts no task until the service is scaled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub final_exit: Option<FinalExit>,
+}
+
+impl Deployment {
+    /// Whether the deployment starts no more tasks, because it has failed or has reached its limit on restarts.
+    #[must_use]
+    pub fn has_given_up(&self) -> bool {
+        self.rollout == Rollout::Failed || self.final_exit.is_some()
+    }
+}
+
+/// The failure after which a deployment's tasks are not restarted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinalExit {
+    /// The task, which may have been deleted since.
+    pub task: TaskId,
+    /// The exit code of its essential container.
+    pub code: Option<i32>,
+}
+
+impl std::fmt::Display for FinalExit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let code = self
+            .code
+            .map(|it| format!(" with code {it}"))
+            .unwrap_or_default();
+        write!(
+            f,
+            "task {} exited{code}, and its restart policy allows no further start",
+            self.task
+        )
+    }
 }
 
 /// A kind of event that is repeated only when its cause has changed, or after six hours.
@@ -192,6 +229,10 @@ pub struct Service {
     /// The virtual IP address that the service got with its first route check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stable_address: Option<std::net::Ipv4Addr>,
+    /// Whether another image than that of `completed` has run on the service's data, and may have converted it. It is set only for
+    /// the services of `quorate up` and `quorate launch`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_newer_data: bool,
 }
 
 impl Service {

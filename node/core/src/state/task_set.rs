@@ -211,6 +211,8 @@ mod tests {
             failed_at: None,
             set: None,
             traffic: None,
+            exits: None,
+            final_exit: None,
         };
         let said = RecentEvent {
             topic: Topic::SteadyState,

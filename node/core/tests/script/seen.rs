@@ -39,7 +39,7 @@ variants!(TaskSetRejection, OF_TASK_SETS, of_task_sets: NotExternal, External, R
 variants!(AccessKeyRejection, OF_ACCESS_KEYS, of_access_keys: NotFound, Exists, NotFirst, TooMany, Last, OtherKeyFile);
 variants!(NodeRejection, OF_NODES, of_nodes: Known, NotInvited, WrongToken, Expired, Used, Removed);
 variants!(Refusal, REFUSALS, refusal: Capacity, NotActive, AgentDisconnected, Overcommitted, Cpu, Memory, Ports, PortTaken, Gpu, Attribute, MemberOf,
-    DistinctInstance, Volume, OldCopy, OtherReplica, VolumeBlocked, RuntimeDown, Addresses, Platform, LocalData, Network);
+    DistinctInstance, Volume, OldCopy, OtherReplica, VolumeBlocked, RuntimeDown, Addresses, Platform, LocalData, Network, Path);
 
 /// The names of the covered variants.
 #[derive(Default)]

@@ -82,6 +82,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         data_home: _,
         confinement: _,
         platforms: _,
+        paths: _,
         cpu_units,
         memory_mib,
         gpus,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::RwLock;
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -27,6 +28,8 @@ const FORWARDS_MAX: usize = 1024;
 /// The TCP connections of all tasks. Beyond its share, a task's connections are closed.
 const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Holds the bursts that the firewall allows several tasks to send at once.
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 const UPSTREAM_PORT: u16 = 53;
 
 pub(crate) struct Server {
@@ -95,6 +98,8 @@ impl Server {
             UdpSocket::from_std(bind(Type::DGRAM)?.into())?,
             bind(Type::STREAM)?,
         );
+        // Only root may exceed the machine's limit on buffers, and only root has tasks that share this socket.
+        let _ = setsockopt(&udp, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES);
         tcp.listen(CONNECTIONS_MAX as i32)?;
         let (mut listeners, (stop, stopped)) = (JoinSet::new(), watch::channel(()));
         listeners.spawn(Arc::clone(self).serve_udp(Arc::new(udp), stopped.clone()));

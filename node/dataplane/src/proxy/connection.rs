@@ -163,7 +163,14 @@ impl Connection {
         let target = connected.as_ref().map(|(lease, _)| lease.address);
         match connected {
             Some((lease, upstream)) => {
-                tunnel::run(stream, upstream, frontend.idle_limit, &lease).await;
+                let of_group = group.and_then(|it| it.settings.load().idle_limit);
+                tunnel::run(
+                    stream,
+                    upstream,
+                    of_group.unwrap_or(frontend.idle_limit),
+                    Some(&lease),
+                )
+                .await;
             }
             None => stream.reset(),
         }

@@ -1,18 +1,18 @@
 //! Opens connections to targets, if security groups allow them, and chooses the next target after a failure.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{SockRef, Socket, Type};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
+use super::client_address::Way;
 use super::group::{Affinity, Group, Lease, Settings};
 use super::stream::Stream;
-use super::{PROXY_MARK, Shared, tls};
+use super::{Shared, tls};
 use crate::security::{Party, TCP, UDP};
 
 /// ALB's connect timeout. It applies separately to the TCP connection and to the TLS handshake.
@@ -33,10 +33,12 @@ pub(super) struct Origin<'a> {
 }
 
 #[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Options {
     pub(super) is_tls: bool,
     pub(super) is_http2: bool,
     pub(super) sends_proxy_header: bool,
+    pub(super) keeps_client_address: bool,
     /// Sets `TCP_USER_TIMEOUT`. That also closes a connection whose target is alive but not reading, so the request must fit a receive window.
     pub(super) detects_dead_machine: bool,
     pub(super) connect_limit: Duration,
@@ -49,6 +51,7 @@ impl Options {
             is_tls: settings.is_tls,
             is_http2: settings.is_http2,
             sends_proxy_header: settings.sends_proxy_header,
+            keeps_client_address: settings.keeps_client_address,
             detects_dead_machine: false,
             connect_limit: CONNECT_LIMIT,
             handshake_limit: CONNECT_LIMIT,
@@ -138,20 +141,23 @@ pub(super) fn check_groups(
     }
 }
 
-/// An unconnected socket for a target.
+/// An unconnected socket for a target, the address to connect it to, and the way that it takes.
 pub(super) fn socket(
     shared: &Shared,
     target: SocketAddrV4,
     origin: &Origin<'_>,
-    kind: Type,
-) -> io::Result<Socket> {
+    (kind, keeps_client_address): (Type, bool),
+) -> io::Result<(Socket, SocketAddrV4, Way)> {
     check_groups(shared, target, origin, kind)?;
-    let socket = Socket::new(Domain::IPV4, kind.nonblocking(), None)?;
-    if shared.policy.read().is_task(*target.ip()) {
-        // Setting the mark fails only on a machine that is not on the task network, where the connection fails anyway.
-        let _ = socket.set_mark(PROXY_MARK);
-    }
-    Ok(socket)
+    let policy = shared.policy.read();
+    let client = origin.client.map(|(from, _)| *from.ip());
+    let way = if keeps_client_address {
+        Way::choose(&policy, client, target)?
+    } else {
+        Way::Plain
+    };
+    let (socket, to) = way.socket(target, policy.is_task(*target.ip()), kind)?;
+    Ok((socket, to, way))
 }
 
 pub(super) async fn connect(
@@ -160,10 +166,13 @@ pub(super) async fn connect(
     origin: &Origin<'_>,
     how: Options,
 ) -> io::Result<Stream> {
-    let socket = socket(shared, target, origin, Type::STREAM)?;
-    socket.set_tcp_nodelay(true)?;
-    let connecting = TcpSocket::from_std_stream(socket.into()).connect(SocketAddr::V4(target));
-    let mut stream = timeout(how.connect_limit, connecting).await??;
+    let (socket, to, way) = socket(
+        shared,
+        target,
+        origin,
+        (Type::STREAM, how.keeps_client_address),
+    )?;
+    let mut stream = timeout(how.connect_limit, way.connect(socket, to)).await??;
     if how.detects_dead_machine {
         SockRef::from(&stream).set_tcp_user_timeout(Some(ACKNOWLEDGEMENT_LIMIT))?;
     }

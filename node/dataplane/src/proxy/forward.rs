@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Version};
 use http_body::{Body, SizeHint};
@@ -27,20 +27,23 @@ use super::cookies::{GroupCookie, TargetCookie};
 use super::dial::Options;
 use super::frontend::{Forward, Frontend};
 use super::group::{Affinity, Group, Lease, Settings};
-use super::headers;
 use super::http::{Client, own};
 use super::watched::Activity;
+use super::{forwarding, headers};
 
 /// A request body of this size fits any receive window.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
 
-/// An HTTP/2 stream's activity and idle timeout. `None` for HTTP/1, which uses the connection's timer.
+/// A request's activity and idle timeout. `None` for HTTP/1, which uses the connection's timer unless its target group has a timeout.
 type StreamTimer = Option<(Arc<Activity>, Duration)>;
+
+/// The client's end of a switch of protocols, and the protocol's name.
+type Upgrade = (OnUpgrade, HeaderValue);
 
 async fn idle(timer: &StreamTimer) {
     match timer {
-        Some((activity, limit)) => Box::pin(activity.idle_for(*limit)).await,
-        None => pending().await,
+        Some((activity, limit)) if !limit.is_zero() => Box::pin(activity.idle_for(*limit)).await,
+        Some(_) | None => pending().await,
     }
 }
 
@@ -158,12 +161,16 @@ pub(super) async fn forward(
         began,
         ..
     } = request;
-    let activity = (head.version == Version::HTTP_2).then(|| Activity::of_stream(&client.activity));
+    let activity = match settings.idle_limit {
+        Some(_) => Some(Activity::of_self_timed(&client.activity)),
+        None => (head.version == Version::HTTP_2).then(|| Activity::of_stream(&client.activity)),
+    };
     let (upgrade, how) = prepare(client, frontend, settings, &mut head, &body);
     let (upload, body) = (!body.is_end_stream())
         .then(|| Upload::new(body, can_be_declined(frontend, settings), activity.clone()))
         .unzip();
-    let timer = activity.map(|activity| (activity, frontend.idle_limit));
+    let timer =
+        activity.map(|activity| (activity, settings.idle_limit.unwrap_or(frontend.idle_limit)));
     let upload = upload.as_ref();
     let mut attempts = Attempts {
         connection: &client.connection,
@@ -197,6 +204,8 @@ pub(super) async fn forward(
     let status = response.status();
     count_response(frontend, group, status, began.elapsed());
     let headers = response.headers_mut();
+    let upgrade =
+        upgrade.map(|(upgrade, asked)| (upgrade, headers.get(UPGRADE).cloned().unwrap_or(asked)));
     headers::remove_hop_by_hop(headers);
     headers::repair_length(headers, status);
     target_cookie
@@ -218,7 +227,7 @@ fn relay(
     client: &Client,
     frontend: &Frontend,
     mut response: Response<Incoming>,
-    upgrade: Option<OnUpgrade>,
+    upgrade: Option<Upgrade>,
     exchange: Exchange,
     timer: StreamTimer,
 ) -> Response<Reply> {
@@ -226,7 +235,7 @@ fn relay(
     match (response.status(), upgrade) {
         (StatusCode::SWITCHING_PROTOCOLS, Some(upgrade)) => switch(
             client,
-            frontend.idle_limit,
+            timer.map_or(frontend.idle_limit, |(_, limit)| limit),
             upgrade,
             response,
             exchange.lease,
@@ -242,24 +251,34 @@ fn relay(
     }
 }
 
-/// Rewrites the request head for the target. Returns the client's WebSocket upgrade, if any, and the connection options.
+/// Rewrites the request head for the target. Returns the client's upgrade, if any, and the connection options.
 fn prepare(
     client: &Client,
     frontend: &Frontend,
     settings: &Settings,
     head: &mut Parts,
     body: &Incoming,
-) -> (Option<OnUpgrade>, Options) {
+) -> (Option<Upgrade>, Options) {
+    let protocol = headers::upgrade(&head.headers, settings.trusted_proxies.is_some());
     let upgrade = head
         .extensions
         .remove::<OnUpgrade>()
-        .filter(|_| !settings.is_http2 && headers::is_websocket(&head.headers));
+        .zip(protocol)
+        .filter(|_| !settings.is_http2);
+    let peer = client.connection.peer;
+    let original = settings
+        .trusted_proxies
+        .as_ref()
+        .map(|trusted| forwarding::take(&mut head.headers, *peer.ip(), trusted));
     headers::prepare(
         head,
         frontend,
-        (&client.address, client.connection.peer.port()),
+        (&client.address, peer.port()),
         client.connection.tls,
     );
+    if let Some(original) = original {
+        original.write(&mut head.headers);
+    }
     // HTTP/2 needs no length, and some HTTP/1 servers answer 411 without one.
     if head.version == Version::HTTP_2
         && body.is_end_stream()
@@ -268,8 +287,8 @@ fn prepare(
         head.headers.insert(CONTENT_LENGTH, 0.into());
     }
     headers::translate(head, settings.is_http2, settings.is_tls);
-    if upgrade.is_some() {
-        headers::set_websocket(&mut head.headers);
+    if let Some((_, protocol)) = &upgrade {
+        headers::set_upgrade(&mut head.headers, protocol.clone());
     }
     // Without the header, hyper would leave out the body of a GET.
     if !settings.is_http2 && !body.is_end_stream() && body.size_hint().exact().is_none() {
@@ -302,7 +321,7 @@ async fn request_timeout(upload: Option<&Arc<Upload>>, limit: Duration) {
 fn switch(
     client: &Client,
     idle_limit: Duration,
-    downstream: OnUpgrade,
+    (downstream, protocol): Upgrade,
     mut response: Response<Incoming>,
     lease: Lease,
 ) -> Response<Reply> {
@@ -323,6 +342,6 @@ fn switch(
         }
         drop((permit, lease));
     });
-    headers::set_websocket(response.headers_mut());
+    headers::set_upgrade(response.headers_mut(), protocol);
     response.map(|_| Reply::from(Payload::default()))
 }

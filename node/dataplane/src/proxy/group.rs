@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use ipnet::Ipv4Net;
 use parking_lot::Mutex;
-use quorate_resources::elbv2::ProtocolVersion;
+use quorate_resources::elbv2::{self, ProtocolVersion};
 use rand::seq::IteratorRandom as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -57,6 +58,12 @@ pub(super) struct Settings {
     pub(super) is_tls: bool,
     pub(super) is_http2: bool,
     pub(super) sends_proxy_header: bool,
+    /// Whether a task sees the client's address as the source of its connections.
+    pub(super) keeps_client_address: bool,
+    /// Set if requests are forwarded as Traefik forwards them. It has the proxies whose forwarding headers are believed.
+    pub(super) trusted_proxies: Option<Vec<Ipv4Net>>,
+    /// Replaces the listener's idle timeout. Zero is no limit.
+    pub(super) idle_limit: Option<Duration>,
     pub(super) stickiness: Stickiness,
     pub(super) ejects_outliers: bool,
     /// Whether connections that are still open after the deregistration delay are closed.
@@ -99,6 +106,17 @@ impl Settings {
                 .protocol_version
                 .is_some_and(|version| version != ProtocolVersion::Http1),
             sends_proxy_header: attributes.is_on("proxy_protocol_v2.enabled"),
+            keeps_client_address: attributes.is_on(elbv2::CLIENT_ADDRESS_ATTRIBUTE),
+            trusted_proxies: attributes.is_on(elbv2::REVERSE_PROXY_ATTRIBUTE).then(|| {
+                attributes
+                    .text(elbv2::TRUSTED_PROXIES_ATTRIBUTE)
+                    .split(',')
+                    .filter_map(|it| it.parse().ok())
+                    .collect()
+            }),
+            idle_limit: attributes
+                .get(elbv2::IDLE_TIMEOUT_ATTRIBUTE)
+                .map(Duration::from_secs),
             stickiness: match attributes.text("stickiness.type") {
                 _ if !attributes.is_on("stickiness.enabled") => Stickiness::None,
                 "source_ip" => Stickiness::SourceAddress,

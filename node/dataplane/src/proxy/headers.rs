@@ -15,9 +15,9 @@ use super::frontend::{ForwardedFor, Frontend};
 use super::records::Redirect;
 use super::tls::Session;
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 pub(super) const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
@@ -100,15 +100,23 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-pub(super) fn is_websocket(headers: &HeaderMap) -> bool {
-    headers
-        .get(UPGRADE)
-        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
+/// The protocol to which the client may switch: WebSocket, or with `allows_any` everything but HTTP. Requests inside another HTTP
+/// connection would bypass the listener's rules.
+pub(super) fn upgrade(headers: &HeaderMap, allows_any: bool) -> Option<HeaderValue> {
+    let protocols = headers.get(UPGRADE)?;
+    let is_http = |name: &str| {
+        ["h2", "http/", "tls/"]
+            .iter()
+            .any(|it| name.trim().starts_with(it))
+    };
+    let names = protocols.to_str().ok()?.to_ascii_lowercase();
+    (names == "websocket" || allows_any && !names.split(',').any(is_http))
+        .then(|| protocols.clone())
 }
 
-pub(super) fn set_websocket(headers: &mut HeaderMap) {
+pub(super) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    headers.insert(UPGRADE, protocol);
 }
 
 /// Normalizes `Content-Length` (RFC 9110, section 8.6). hyper accepts a repeated length and a length in a 204, but HTTP/2 clients do not.

@@ -17,6 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
+use quorate_resources::elbv2::SHARED_BALANCER;
 use rand::RngExt as _;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -487,10 +488,16 @@ fn redirect(frontend: &Frontend, to: &Redirect, head: &Parts) -> Response<Reply>
     };
     let mut response = own(
         frontend,
-        if to.status_code == "HTTP_301" {
-            StatusCode::MOVED_PERMANENTLY
-        } else {
-            StatusCode::FOUND
+        match &*to.status_code {
+            // After a 301, most clients repeat a POST as a GET.
+            "HTTP_301"
+                if frontend.name == SHARED_BALANCER
+                    && !matches!(head.method, Method::GET | Method::HEAD) =>
+            {
+                StatusCode::PERMANENT_REDIRECT
+            }
+            "HTTP_301" => StatusCode::MOVED_PERMANENTLY,
+            _ => StatusCode::FOUND,
         },
     );
     response.headers_mut().insert(LOCATION, location);

@@ -10,12 +10,14 @@
 mod attempts;
 mod bind;
 mod body;
+mod client_address;
 mod closing;
 mod connection;
 mod cookies;
 mod dial;
 mod fetch;
 mod forward;
+mod forwarding;
 mod framing;
 mod frontend;
 mod group;
@@ -56,6 +58,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::client_address::RELAY_PORT;
 pub use self::fetch::fetch;
 use self::frontend::Compiler;
 use self::group::Settings;
@@ -78,6 +81,8 @@ pub const CONNECT_PORT: u16 = 6575;
 pub const VIRTUAL_RANGE: &str = "240.0.0.0/5";
 /// The socket mark on the proxy's connections to tasks. The firewall gives marked connections a source address that tasks accept.
 pub const PROXY_MARK: u32 = 0x0001_0000;
+/// The socket mark on a connection to a task that has the address of the balancer's client as its source.
+pub const CLIENT_MARK: u32 = 0x0005_0000;
 const CONNECTIONS_MAX: usize = 100_000;
 const CHECKS_EVERY: Duration = Duration::from_millis(200);
 const IDLE_TICK: Duration = Duration::from_secs(1);
@@ -247,6 +252,15 @@ impl Proxy {
             .and_then(|local| local.metrics_address.parse().ok())
         {
             wanted.entry(tcp(address)).or_insert(Purpose::Metrics);
+        }
+        for (address, is_udp) in own_gateway
+            .into_iter()
+            .flat_map(|it| [(it, false), (it, true)])
+        {
+            let address = SocketAddrV4::new(address, RELAY_PORT);
+            wanted
+                .entry(Port { address, is_udp })
+                .or_insert(Purpose::Relay);
         }
         {
             let (policy, mut names) = (self.shared.policy.read(), self.shared.names.write());

@@ -18,7 +18,7 @@ use super::bind::{Claim, bind, end_sharing};
 use super::connection::{self, Served};
 use super::frontend::Frontend;
 use super::hosts::VirtualHosts;
-use super::{Shared, telemetry, udp};
+use super::{Shared, client_address, telemetry, tunnel, udp};
 use crate::dns::outside;
 
 /// The pause after `accept` fails, as it does without file descriptors.
@@ -56,13 +56,15 @@ pub(super) enum Purpose {
     /// DNS for the names of load balancers, served to resolvers outside the cluster.
     Dns,
     Metrics,
+    /// Connects to this machine's tasks on behalf of other machines' proxies.
+    Relay,
 }
 
 impl Purpose {
     fn frontends(&self) -> &[Arc<Frontend>] {
         match self {
             Self::Listener(hosts) => &hosts.frontends,
-            Self::Aliases | Self::Dns | Self::Metrics => &[],
+            Self::Aliases | Self::Dns | Self::Metrics | Self::Relay => &[],
         }
     }
 
@@ -237,8 +239,13 @@ fn start(shared: &Arc<Shared>, socket: Socket, port: Port, purpose: &Purpose) ->
             hosts: Arc::new(ArcSwap::new(Arc::clone(hosts))),
             closed: CancellationToken::new(),
         }),
-        Purpose::Aliases | Purpose::Dns | Purpose::Metrics => None,
+        Purpose::Aliases | Purpose::Dns | Purpose::Metrics | Purpose::Relay => None,
     };
+    // Accepted sockets inherit this. It finds the dead client of a quiet request, which no idle timeout may end.
+    match purpose.frontends().first() {
+        Some(frontend) if frontend.is_http => socket.set_tcp_keepalive(&tunnel::PROBES)?,
+        _ => socket.set_keepalive(false)?,
+    }
     let (shared, names) = (Arc::clone(shared), Arc::clone(&shared.names));
     let (udp, tcp) = (
         || UdpSocket::from_std(socket.try_clone()?.into()),
@@ -253,6 +260,22 @@ fn start(shared: &Arc<Shared>, socket: Socket, port: Port, purpose: &Purpose) ->
             let names = Arc::clone(&names);
             async move { drop((outside::serve_tcp(names, stream).await, permit)) }
         })),
+        (_, Purpose::Relay) if port.is_udp => {
+            tokio::spawn(client_address::relay_udp(shared, udp()?))
+        }
+        (_, Purpose::Relay) => tokio::spawn(accept(
+            Arc::clone(&shared),
+            tcp()?,
+            move |stream, peer, permit| {
+                let shared = Arc::clone(&shared);
+                async move {
+                    drop((
+                        client_address::relay_tcp(&shared, stream, peer).await,
+                        permit,
+                    ));
+                }
+            },
+        )),
         (_, Purpose::Metrics) => {
             tokio::spawn(accept(shared, tcp()?, |stream, _, permit| async move {
                 drop((telemetry::serve_scrape(stream).await, permit));

@@ -19,7 +19,7 @@ use super::watched::check_interval;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// Keepalive settings that close a connection after its peer has been unresponsive for 90 s.
-const PROBES: TcpKeepalive = TcpKeepalive::new()
+pub(super) const PROBES: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(10))
     .with_retries(6);
@@ -43,8 +43,18 @@ fn probe(stream: &Stream) {
     let _ = SockRef::from(stream.tcp()).set_tcp_keepalive(&PROBES);
 }
 
-/// Copies data until both ends have closed. After an error or a timeout, both connections are reset.
-pub(super) async fn run(client: Stream, target: Stream, idle_limit: Duration, lease: &Lease) {
+/// Copies data until both ends have closed. After an error or a timeout, both connections are reset. Without an idle timeout,
+/// keepalives find a dead peer. A relay has no `lease`.
+pub(super) async fn run(
+    client: Stream,
+    target: Stream,
+    idle_limit: Duration,
+    lease: Option<&Lease>,
+) {
+    if idle_limit.is_zero() {
+        probe(&client);
+        probe(&target);
+    }
     let mut tunnel = Tunnel {
         client,
         target,
@@ -54,16 +64,22 @@ pub(super) async fn run(client: Stream, target: Stream, idle_limit: Duration, le
     let (mut idleness, every) = (Idleness::default(), check_interval(idle_limit));
     let mut checks = interval_at(Instant::now() + every, every);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut expired, mut failed) = (
-        pin!(lease.expired.cancelled()),
-        pin!(lease.failed.notified()),
-    );
+    let mut ended = pin!(async {
+        match lease {
+            Some(lease) => {
+                _ = lease
+                    .expired
+                    .run_until_cancelled(lease.failed.notified())
+                    .await;
+            }
+            None => std::future::pending().await,
+        }
+    });
     loop {
         tokio::select! {
             biased;
-            () = &mut expired => break,
-            () = &mut failed => break,
-            _ = checks.tick() => if idleness.check(&mut tunnel, lease) * every >= idle_limit && !idle_limit.is_zero() {
+            () = &mut ended => break,
+            _ = checks.tick(), if !idle_limit.is_zero() => if idleness.check(&mut tunnel, lease) * every >= idle_limit {
                 break;
             },
             copied = poll_fn(|cx| tunnel.poll(cx)) => match copied {
@@ -88,7 +104,7 @@ struct Idleness {
 
 impl Idleness {
     /// Checks for activity. Returns the number of consecutive checks that saw neither data nor a keepalive.
-    fn check(&mut self, tunnel: &mut Tunnel, lease: &Lease) -> u32 {
+    fn check(&mut self, tunnel: &mut Tunnel, lease: Option<&Lease>) -> u32 {
         if std::mem::take(&mut tunnel.up.has_moved) | std::mem::take(&mut tunnel.down.has_moved) {
             (self.segments, self.idle_checks) = (None, 0);
             return 0;
@@ -101,7 +117,7 @@ impl Idleness {
         let has_keepalive =
             [0, 1].map(|end| !is_stalled && now[end] != before[end] && !self.is_probed[end]);
         // Probe an end if the other end sends keepalives, and so wants to detect a dead peer. Also probe a failed or removed target.
-        let is_suspect = lease.removed.is_cancelled() || !lease.is_routable();
+        let is_suspect = lease.is_some_and(|it| it.removed.is_cancelled() || !it.is_routable());
         for (end, is_wanted) in [has_keepalive[1], has_keepalive[0] || is_suspect]
             .into_iter()
             .enumerate()

@@ -17,26 +17,27 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Shared;
+use super::client_address::Way;
 use super::connection::affinity;
 use super::dial::{self, Origin};
 use super::group::Lease;
 use super::hosts::VirtualHosts;
 use crate::security::UDP;
 
-const DATAGRAM_BYTES: usize = 65_536;
+pub(super) const DATAGRAM_BYTES: usize = 65_536;
 /// The limit on flows across all listeners. Each flow takes one of the machine's 28,232 ephemeral ports.
-const FLOWS_MAX: usize = 16_384;
+pub(super) const FLOWS_MAX: usize = 16_384;
 /// The number of flows that each listener may have even when the overall limit is reached.
 const FLOWS_MIN: usize = 256;
 /// A flow's idle timeout, as in NLB.
-const IDLE_LIMIT: Duration = Duration::from_secs(120);
+pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(120);
 /// How long a target that has left its group can still answer.
 const LAST_REPLIES: Duration = Duration::from_secs(2);
 
 struct Flow {
     socket: UdpSocket,
     lease: Lease,
-    /// The PROXY header that precedes each datagram, or nothing.
+    /// What precedes each datagram: the request to a relay and the PROXY header, as far as they are needed.
     prefix: Vec<u8>,
     /// When the last datagram passed in either direction.
     used_at: Mutex<Instant>,
@@ -183,20 +184,32 @@ fn open(
         party: frontend.ingress.as_ref().map(|ingress| &ingress.party),
         client: Some((client, hosts.stable_address.unwrap_or(local))),
     };
-    let socket = dial::socket(shared, lease.address, &origin, Type::DGRAM).and_then(|socket| {
-        socket.connect(&lease.address.into())?;
-        UdpSocket::from_std(socket.into())
+    let opened = dial::socket(
+        shared,
+        lease.address,
+        &origin,
+        (Type::DGRAM, settings.keeps_client_address),
+    );
+    let opened = opened.and_then(|(socket, to, way)| {
+        socket.connect(&to.into())?;
+        Ok((UdpSocket::from_std(socket.into())?, way))
     });
     group.metrics.connections.increment(1);
-    let prefix = if settings.sends_proxy_header {
-        dial::proxy_header(origin.client, Type::DGRAM)
-    } else {
-        Vec::new()
+    let header = settings
+        .sends_proxy_header
+        .then(|| dial::proxy_header(origin.client, Type::DGRAM));
+    let prefix = |way| {
+        let request = if let Way::Relay(_, request) = way {
+            Some(request.encode())
+        } else {
+            None
+        };
+        request.into_iter().chain(header).flatten().collect()
     };
-    Some(socket.map(|socket| Flow {
+    Some(opened.map(|(socket, way)| Flow {
         socket,
         lease,
-        prefix,
+        prefix: prefix(way),
         used_at: Mutex::new(Instant::now()),
         _counted: Arc::clone(&shared.flows),
     }))

@@ -35,7 +35,7 @@ pub(super) struct Activity {
     /// [`Framing`] has seen a request with both `Content-Length` and `Transfer-Encoding`.
     pub(super) is_ambiguous: AtomicBool,
     pub(super) is_in_head: AtomicBool,
-    /// The connection has become a WebSocket.
+    /// The connection has switched to another protocol, such as WebSocket.
     pub(super) is_upgraded: AtomicBool,
     /// The last read found nothing after a whole request, so hyper has no input left.
     is_drained: AtomicBool,
@@ -45,12 +45,23 @@ pub(super) struct Activity {
     is_writing: AtomicBool,
     /// Each request holds a clone until its response has been sent.
     pub(super) requests: Arc<()>,
+    /// The requests that have an idle timeout of their own share this with their connection, which is not idle meanwhile.
+    self_timed: Arc<()>,
 }
 
 impl Activity {
     pub(super) fn of_stream(connection: &Arc<Self>) -> Arc<Self> {
         Arc::new(Self {
             parent: Some(Arc::clone(connection)),
+            ..Self::default()
+        })
+    }
+
+    /// The activity of a request whose own idle timeout replaces that of its connection.
+    pub(super) fn of_self_timed(connection: &Arc<Self>) -> Arc<Self> {
+        Arc::new(Self {
+            parent: Some(Arc::clone(connection)),
+            self_timed: Arc::clone(&connection.self_timed),
             ..Self::default()
         })
     }
@@ -80,7 +91,8 @@ impl Activity {
         {
             let pause = check_interval(shortest);
             sleep(pause).await;
-            idle = if self.has_moved.swap(false, Ordering::Relaxed) {
+            let is_exempt = self.parent.is_none() && Arc::strong_count(&self.self_timed) > 1;
+            idle = if self.has_moved.swap(false, Ordering::Relaxed) || is_exempt {
                 Duration::ZERO
             } else {
                 idle + pause

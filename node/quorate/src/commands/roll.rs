@@ -24,7 +24,7 @@ pub(crate) struct RollArgs {
     /// Start a roll with this hook, which each machine's agent settings must define
     #[arg(long, value_name = "NAME", group = "action")]
     hook: Option<String>,
-    /// Watch the current roll, or show the last one
+    /// Show the current roll, or the last one
     #[arg(long, group = "action")]
     status: bool,
     /// Resume the roll after a failure or --stop. Failed instances are retried, unless you have activated them
@@ -45,6 +45,9 @@ pub(crate) struct RollArgs {
     /// Move each instance's sticky volumes to another instance before draining it
     #[arg(long, conflicts_with_all = ["status", "resume", "stop"])]
     move_volumes: bool,
+    /// With --status: watch the roll until it ends
+    #[arg(long, requires = "status", conflicts_with = "detach")]
+    wait: bool,
     /// Show the state once, and do not wait
     #[arg(long)]
     detach: bool,
@@ -83,7 +86,7 @@ pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Res
             print(&format!("{}\n", escape::value(&line)))?;
             last = line;
         }
-        if args.detach || has_ended(&answer.roll) {
+        if args.detach || args.status && !args.wait || has_ended(&answer.roll) {
             break;
         }
         sleep(POLL).await;
@@ -118,7 +121,18 @@ fn has_ended(roll: &admin::Roll) -> bool {
 fn progress(roll: &admin::Roll) -> String {
     let instance = |one: &admin::RollingInstance| {
         let doing = match one.phase.as_str() {
-            "DRAINING" => format!("is draining, tasks left: {}", one.task_count),
+            "DRAINING" => {
+                let awaited = one
+                    .waiting_for
+                    .as_ref()
+                    .map(|it| format!(". It waits for {it}"));
+                format!(
+                    "is draining, tasks left: {}{}",
+                    one.task_count,
+                    awaited.unwrap_or_default()
+                )
+            }
+            "MOVING_VOLUMES" => "moves its volumes".to_owned(),
             "RUNNING_HOOK" => format!("runs {}", roll.hook),
             "RETURNING" => "is not back yet".to_owned(),
             "RESTORING" => "is active again".to_owned(),

@@ -24,6 +24,8 @@ responses! {
         pub phase: String,
         pub since: f64,
         pub task_count: u64,
+        /// While the instance drains: the task that it waits for, and why.
+        pub waiting_for: Option<String>,
     }
 
     /// The response of DescribeManagedScaling.

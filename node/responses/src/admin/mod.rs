@@ -22,6 +22,7 @@ mod network;
 mod nodes;
 mod placement;
 mod routes;
+mod schedules;
 mod tasks;
 mod volumes;
 
@@ -36,5 +37,6 @@ pub use self::network::*;
 pub use self::nodes::*;
 pub use self::placement::*;
 pub use self::routes::*;
+pub use self::schedules::*;
 pub use self::tasks::*;
 pub use self::volumes::*;

@@ -79,6 +79,9 @@ responses! {
 
     /// The response of DescribeServiceRoute.
     pub struct ServiceRoute {
+        /// For a request without a URL: the service's URLs on the shared balancer. The other members are then empty.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub urls: Vec<String>,
         pub host: String,
         pub port: u16,
         pub tls: bool,

@@ -23,6 +23,9 @@ responses! {
         /// The backups, newest first. Unless the request names the volume, only the newest backup is listed.
         pub backups: Vec<VolumeBackup>,
         pub job: Option<VolumeJob>,
+        /// The newest restore or recovery that ended within a day. It is given only if the request names the volume.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub last_restore: Option<VolumeJob>,
         /// The backup that a restore uses unless another is named.
         pub default_backup: Option<VolumeBackup>,
         /// Whether no reachable machine has the volume's current copy.

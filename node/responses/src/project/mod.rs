@@ -68,7 +68,11 @@ requests! {
         pub to_version: Option<u64>,
         /// For `down`: the project's volumes to delete.
         pub delete_volumes: BTreeSet<String>,
-        /// Deploys services even if they are unchanged.
+        /// For `up`: the images whose tags are pulled again, each with the digests that the client found for the tag. An image that
+        /// already has one of those digests stays as it is.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub pulls: BTreeMap<String, BTreeSet<String>>,
+        /// Deploys services even if they are unchanged, and pulls all their images again.
         pub force_recreate: bool,
         /// Drops the members of task definitions that the file does not set.
         pub reset: bool,
@@ -82,6 +86,9 @@ requests! {
         pub name: Option<String>,
         /// Only the projects of this cluster.
         pub cluster: Option<String>,
+        /// Adds the images and the changes of each version.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub with_details: bool,
     }
 }
 
@@ -95,6 +102,22 @@ pub enum Status {
     Failed,
     /// A newer version was submitted before this version was applied.
     Superseded,
+}
+
+/// The state of a whole project: that of its newest version, and whether its services still run as that version says.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Health {
+    Applying,
+    /// Every service has its tasks.
+    #[default]
+    Applied,
+    /// The version was applied, but a service lacks tasks, has failed or was deleted.
+    Degraded,
+    /// Every service has its tasks, but a task definition was changed outside the file.
+    Changed,
+    Failed,
+    Down,
 }
 
 /// How far a service's deployment has come.
@@ -160,6 +183,7 @@ responses! {
         pub cluster: String,
         /// The last versions, newest first. Empty for a project that only an earlier release has deployed.
         pub versions: Vec<Version>,
+        pub health: Health,
         /// What the newest version is waiting for, apart from its services.
         pub waiting_for: Option<String>,
         pub services: Vec<ServiceState>,
@@ -190,6 +214,12 @@ responses! {
         pub reason: String,
         /// The id of the task that made the version fail.
         pub failed_task: Option<String>,
+        /// With `withDetails`: each container's image, followed by its digest once that is known.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub images: BTreeMap<String, String>,
+        /// With `withDetails`: how the version differs from the kept version before it.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub changes: Vec<String>,
     }
 
     pub struct ServiceState {
@@ -209,6 +239,9 @@ responses! {
         pub desired_count: u64,
         pub running_count: u64,
         pub stage: Stage,
+        /// The members of its task definition that were changed outside the file.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub drift: Vec<String>,
         /// What the deployment is waiting for, or why it failed.
         pub detail: String,
         /// The id of the job's task, or of the task that failed.
@@ -232,6 +265,13 @@ responses! {
     pub struct Mount {
         pub container: String,
         pub path: String,
+    }
+}
+
+impl Submission {
+    /// Whether the service is deployed even if it is unchanged.
+    pub fn recreates(&self, service: &str) -> bool {
+        self.force_recreate && (self.only.is_empty() || self.only.contains(service))
     }
 }
 

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use quorate_resources::profile::{self, Profile};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -76,6 +77,23 @@ requests! {
         pub depends_on: Vec<Dependency>,
         /// The strongest condition that another service waits for.
         pub awaited: Option<Condition>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub schedules: Vec<Schedule>,
+    }
+
+    /// Runs the version that a service runs as an extra task, at the times of a crontab.
+    pub struct Schedule {
+        /// The schedule's name in the group `default`.
+        pub name: String,
+        /// The five fields of a crontab.
+        pub cron: String,
+        /// An IANA time zone. The default is UTC.
+        pub time_zone: Option<String>,
+        /// Replaces the command of the first container. If this is empty, the service runs only on this schedule.
+        pub command: Vec<String>,
+        /// How often a run that has failed is repeated.
+        pub retries: u32,
+        pub time_limit_s: Option<u32>,
     }
 
     pub struct Dependency {
@@ -103,6 +121,20 @@ requests! {
         /// The port on which the service serves HTTP. The definition's first container must map it.
         pub container_port: u16,
         pub health_path: Option<String>,
+        #[serde(skip_serializing_if = "Proxying::is_default")]
+        pub proxying: Proxying,
+    }
+
+    /// How the load balancer treats the requests of a domain. The domains of one container port share these settings.
+    pub struct Proxying {
+        /// How long a request or a connection may be quiet. The default is no limit.
+        pub timeout_s: Option<u32>,
+        /// The address ranges of the proxies whose forwarding headers are believed.
+        pub trusted_proxies: Vec<String>,
+        pub health_interval_s: Option<u32>,
+        pub health_timeout_s: Option<u32>,
+        /// The number of failed checks after which a task gets no requests.
+        pub health_retries: Option<u32>,
     }
 
     #[derive(Copy)]
@@ -170,9 +202,32 @@ impl Service {
             == "true"
     }
 
+    /// The profile in the first container's label. A version that an earlier release submitted has none.
+    pub fn profile(&self) -> Option<Profile> {
+        Profile::parse(
+            self.definition["containerDefinitions"][0]["dockerLabels"][profile::LABEL].as_str(),
+        )
+    }
+
+    /// How often a task that has failed is replaced. `None` means without limit.
+    pub fn restarts_max(&self) -> Option<u32> {
+        self.profile()?.restarts_max
+    }
+
+    /// Whether the service has no tasks of its own, because a schedule runs its command.
+    pub fn is_scheduled_only(&self) -> bool {
+        self.schedules.iter().any(|it| it.command.is_empty())
+    }
+
     /// Whether the service has at most one task, so that its volumes can be sticky.
     pub fn is_single(&self) -> bool {
         self.replicas.is_some_and(|count| count <= 1)
+    }
+}
+
+impl Proxying {
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
     }
 }
 

@@ -8,12 +8,13 @@ use quorate_api::TaskRoles;
 use quorate_api::ecr::names::ImageName;
 use quorate_core::balancing::Alias;
 use quorate_core::documents::definition::features::{ContainerFeatures, STORAGE};
-use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
+use quorate_core::documents::{ContainerSpec, HealthCheck, NetworkMode, Overrides, Scheduling};
 use quorate_core::ids::TaskId;
 use quorate_core::state::health::steady_ms;
 use quorate_core::state::{Confirmation, Container, PortBinding, Task};
 use quorate_core::{ArnScope, State, StateVersion};
 use quorate_proto::agent as wire;
+use quorate_resources::profile;
 use serde_json::{Map, Value, json};
 
 use super::delta::AssignmentDelta;
@@ -228,22 +229,41 @@ fn containers(
             .entry(connect.namespace.clone())
             .or_insert_with(|| alias_hosts(state, &connect.namespace))
     });
+    let digests = state.image_digests_of_task(task);
     let containers = specs.iter().zip(&task.containers).enumerate();
     let containers = containers.map(|(place, (spec, placed))| {
         let mut container = container(arn_scope, task, spec, placed);
         if let Some(features) = features.get(place) {
             container.options_json = options_json(features, overrides, &spec.name);
-            container.pins_digest = features.pins_image && revision.is_some();
+            container.pins_digest = features.pins_image && revision.is_some()
+                || state.image_pin(&task.cluster, spec).is_some();
         }
         if let Some(aliases) = aliases {
             container.options_json = with_hosts(&container.options_json, aliases, features);
         }
         container.is_in_registry = ImageName::in_registry(state, arn_scope, &spec.image).is_some();
-        let pinned = revision.and_then(|revision| revision.image_digests.get(&spec.name));
-        container.pinned_digest = pinned.cloned().unwrap_or_default();
+        container.pinned_digest = digests.get(&spec.name).cloned().unwrap_or_default();
+        if place == 0 && specs.iter().all(|it| it.hostname.is_empty()) {
+            container.hostname = lasting_host_name(state, task).unwrap_or_default();
+        }
         container
     });
     containers.collect()
+}
+
+/// The host name that a task shares with the tasks that it replaces, if it has one.
+fn lasting_host_name(state: &State, task: &Task) -> Option<String> {
+    state.profile_of(task)?;
+    let service = state.service(&task.service_key()?)?;
+    let shares_machine = state.definition(&task.definition)?.spec.network_mode == NetworkMode::Host;
+    if shares_machine || service.spec.scheduling == Scheduling::Daemon {
+        return None;
+    }
+    profile::host_name(
+        service.key.name.as_str(),
+        task.replica.map(|it| it.index),
+        service.spec.desired_count,
+    )
 }
 
 type AliasHosts = BTreeMap<String, std::net::Ipv4Addr>;

@@ -10,6 +10,7 @@ mod conversation;
 mod delta;
 mod endpoints;
 mod enrol;
+mod host_paths;
 mod identity;
 mod machine;
 mod messages;

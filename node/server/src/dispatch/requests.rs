@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use quorate_api::ecr::access::PullGrant;
 use quorate_api::ecs::protect_task;
+use quorate_api::records::{Changes, Record};
 use quorate_api::{TaskRoles, resolve_secret};
 use quorate_core::documents::Tags;
-use quorate_core::state::Task;
+use quorate_core::state::{ImagePin, Task};
 use quorate_core::{Command, State};
 use quorate_proto::agent::request::Kind;
 use quorate_proto::agent::{PinImage, Protection, Request, Response};
@@ -208,46 +209,55 @@ fn image(
     Ok(values.map(|(name, value)| (name.to_owned(), value)).into())
 }
 
-/// Proposes the digest that the agent resolved, and returns the one that the deployment runs.
+/// Proposes the digest that the agent resolved, and returns the digest that the container must run.
 async fn pin_image(dispatcher: &Dispatcher, task: &Task, pin: PinImage) -> Result<String, Failure> {
+    let settled = || {
+        dispatcher
+            .consensus
+            .state()
+            .image_digests_of_task(task)
+            .remove(&pin.container)
+    };
+    if let Some(digest) = settled() {
+        return Ok(digest);
+    }
+    let command = pin_command(&dispatcher.consensus.state(), task, &pin).ok_or_else(|| {
+        Failure::Permanent(
+            "only a container of a service or a project can pin an image digest".into(),
+        )
+    })?;
+    match commit(dispatcher, command).await {
+        Ok(()) => Ok(settled().unwrap_or(pin.digest)),
+        // Another task has filled the pin first. This node may not have applied that yet.
+        Err(Failure::Permanent(why) | Failure::Transient(why)) => {
+            settled().ok_or(Failure::Transient(why))
+        }
+    }
+}
+
+/// The command that records a digest in the container's pin, or else in the task's deployment.
+fn pin_command(state: &State, task: &Task, pin: &PinImage) -> Option<Command> {
     let is_digest = pin.digest.len() <= DIGEST_MAX_BYTES
         && pin
             .digest
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || b == b':');
-    let is_valid = is_digest && task.containers.iter().any(|one| one.name == pin.container);
-    let Some(deployment) = task
-        .service
-        .as_ref()
-        .filter(|_| is_valid)
-        .map(|member| member.deployment)
-    else {
-        return Err(Failure::Permanent(
-            "only a container of a service's task can pin an image digest".into(),
-        ));
+    let containers = &state.definition(&task.definition)?.spec.containers;
+    let container = containers
+        .iter()
+        .find(|one| is_digest && one.name == pin.container)?;
+    let Some((row, _)) = state.image_pin(&task.cluster, container) else {
+        return Some(Command::PinImage {
+            deployment: task.service.as_ref()?.deployment,
+            container: pin.container.clone(),
+            digest: pin.digest.clone(),
+        });
     };
-    let pinned = || {
-        dispatcher
-            .consensus
-            .state()
-            .revision(deployment)?
-            .image_digests
-            .get(&pin.container)
-            .cloned()
-    };
-    if pinned().is_none() {
-        let (container, digest) = (pin.container.clone(), pin.digest.clone());
-        commit(
-            dispatcher,
-            Command::PinImage {
-                deployment,
-                container,
-                digest,
-            },
-        )
-        .await?;
-    }
-    Ok(pinned().unwrap_or(pin.digest))
+    let mut record = Record::<ImagePin>::of(row)?;
+    record.data.digest.get_or_insert_with(|| pin.digest.clone());
+    let mut changes = Changes::default();
+    changes.put(&record);
+    Some(changes.into_command())
 }
 
 fn tags(state: &State, task: &Task) -> Value {

@@ -12,10 +12,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::Busy;
 
+const PIECE_BYTES: usize = 64 << 10;
+
 /// The body of an HTTP response.
 pub(super) enum ResponseBody {
     /// A body that is already in memory.
     Whole(Full<Bytes>),
+    /// A large body in memory. It is handed over in pieces, so that [`Self::Until`] can cut it off.
+    Pieces(Bytes),
     /// A body that is sent as it is produced.
     Stream(Streaming),
     /// A body that is cut off when the future completes.
@@ -34,7 +38,7 @@ impl ResponseBody {
     /// Keeps the connection marked as busy while the response streams.
     pub(super) fn hold(&mut self, busy: Busy) {
         match self {
-            Self::Whole(_) => {}
+            Self::Whole(_) | Self::Pieces(_) => {}
             // The stream may be over by now.
             Self::Stream(stream) => drop(stream.keep.take().map(|keep| keep.send(busy))),
             Self::Until(body, _) => body.hold(busy),
@@ -58,6 +62,10 @@ impl Body for ResponseBody {
     ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         match self.get_mut() {
             Self::Whole(whole) => Pin::new(whole).poll_frame(cx),
+            Self::Pieces(rest) => {
+                let piece = rest.split_to(rest.len().min(PIECE_BYTES));
+                Poll::Ready((!piece.is_empty()).then(|| Ok(Frame::data(piece))))
+            }
             Self::Stream(stream) => {
                 let polled = stream.frames.poll_recv(cx);
                 polled.map(|frame| frame.map(|bytes| Ok(Frame::data(bytes))))
@@ -72,14 +80,14 @@ impl Body for ResponseBody {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Whole(whole) => whole.is_end_stream(),
-            Self::Stream(_) | Self::Until(..) => false,
+            Self::Pieces(_) | Self::Stream(_) | Self::Until(..) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Whole(whole) => whole.size_hint(),
-            Self::Stream(_) | Self::Until(..) => SizeHint::default(),
+            Self::Pieces(_) | Self::Stream(_) | Self::Until(..) => SizeHint::default(),
         }
     }
 }

@@ -15,6 +15,7 @@ mod express;
     reason = "items are public for the controller and the dispatcher"
 )]
 pub mod fis;
+mod image_pins;
 mod ingress;
 pub mod launch;
 pub mod migration;
@@ -22,6 +23,7 @@ pub mod projects;
 mod registry;
 pub mod restoration;
 mod steps;
+mod task_schedules;
 
 pub use express::secrets::launch_secrets_prefix;
 pub use quorate_services_automation::{automation, events, scheduler};

@@ -177,7 +177,11 @@ impl<'a> Steps<'a> {
     }
 
     /// Authorizes a write, and returns the caller for whom its handler runs.
-    fn authorize(&self, operation: &Operation, input: &Input) -> Result<Caller, Exception> {
+    pub(crate) fn authorize(
+        &self,
+        operation: &Operation,
+        input: &Input,
+    ) -> Result<Caller, Exception> {
         let cx = self.context(operation);
         if self.manages_network && NETWORK_SERVICES.contains(&operation.service) {
             check_not_denied(&cx, operation, input)?;
@@ -246,6 +250,17 @@ impl<'a> Steps<'a> {
 
     pub(crate) fn write(&mut self, target: &str, body: Value) -> Result<(), Exception> {
         self.call::<serde::de::IgnoredAny>(target, body).map(drop)
+    }
+
+    /// Makes a change that needs no permission of its own. A policy that denies it explicitly still applies.
+    pub(crate) fn write_unless_denied(
+        &mut self,
+        target: &str,
+        body: &Value,
+    ) -> Result<(), Exception> {
+        let (operation, input) = parse(target, body)?;
+        check_not_denied(&self.context(operation), operation, &input)?;
+        self.run(target, body, false).map(drop)
     }
 
     /// Deletes a resource that the service owns, unless it is already gone or still in use. This needs no permission, because the

@@ -1,4 +1,4 @@
-//! AWS's schedule expressions: `cron(...)`, `rate(...)` and `at(...)`. The module does no I/O.
+//! AWS's schedule expressions `cron(...)`, `rate(...)` and `at(...)`, and Quorate's `crontab(...)`. The module does no I/O.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
@@ -24,6 +24,8 @@ pub enum Expression {
         zone: TimeZone,
         /// It also fires in the hour that repeats when daylight saving ends.
         is_hourly: bool,
+        /// A local time that daylight saving skips fires when the clock jumps, as in a crontab. In AWS it never fires.
+        catches_up: bool,
     },
     Rate {
         period_ms: u64,
@@ -44,6 +46,7 @@ impl Expression {
             .and_then(|text| text.split_once('('))
         {
             Some(("cron", fields)) => cron(fields, zone),
+            Some(("crontab", fields)) => crontab(fields, zone),
             Some(("rate", span)) => rate(span),
             Some(("at", time)) => DateTime::strptime("%Y-%m-%dT%H:%M:%S", time)
                 .and_then(|time| zone.to_timestamp(time))
@@ -70,7 +73,14 @@ impl Expression {
                 cron,
                 zone,
                 is_hourly,
-            } => first_match(cron, zone, *is_hourly, from),
+                catches_up,
+            } => {
+                let found = first_match(cron, zone, *is_hourly, from);
+                let skipped = catches_up
+                    .then(|| first_skipped(cron, zone, from, found?))
+                    .flatten();
+                skipped.or(found)
+            }
         }
         .filter(|at| *at < END_OF_TIME)
     }
@@ -100,6 +110,83 @@ fn first_match(cron: &Cron, zone: &TimeZone, is_hourly: bool, from: Millis) -> O
             _ => Timestamp::from_second(found_s + 1).ok()?,
         };
     }
+}
+
+/// The first jump of the clock between `from` and `until` that skips a matching local time.
+fn first_skipped(cron: &Cron, zone: &TimeZone, from: Millis, until: Millis) -> Option<Millis> {
+    let before = Timestamp::from_millisecond(from.0 as i64 - 1).ok()?;
+    let changes = zone
+        .following(before)
+        .map(|change| change.timestamp().as_second());
+    let skips = |at_s: &i64| {
+        let local = |moment_s: i64| {
+            let offset = zone.to_offset(Timestamp::from_second(moment_s).ok()?);
+            Some(
+                chrono::DateTime::from_timestamp(at_s + i64::from(offset.seconds()), 0)?
+                    .naive_utc(),
+            )
+        };
+        let gap = local(at_s - 1).zip(local(*at_s));
+        gap.is_some_and(|(start, end)| {
+            cron.find_next_occurrence(&start, true)
+                .is_ok_and(|it| it < end)
+        })
+    };
+    let found_s = changes
+        .take_while(|at_s| *at_s * 1000 < until.0 as i64)
+        .find(skips)?;
+    Some(Millis(found_s as u64 * 1000))
+}
+
+/// Parses the five fields of a crontab, or a name such as `@daily`. Sunday is 0 or 7.
+fn crontab(text: &str, zone: TimeZone) -> Result<Expression, String> {
+    let text = match text.trim() {
+        "@hourly" => "0 * * * *",
+        "@daily" | "@midnight" => "0 0 * * *",
+        "@weekly" => "0 0 * * 0",
+        "@monthly" => "0 0 1 * *",
+        "@yearly" | "@annually" => "0 0 1 1 *",
+        other => other,
+    };
+    let fields: [&str; 5] =
+        Vec::from_iter(text.split_whitespace())
+            .try_into()
+            .map_err(|found: Vec<_>| {
+                format!(
+                    "a crontab has 5 fields ({}), and this has {}",
+                    FIELDS[..5].join(" "),
+                    found.len()
+                )
+            })?;
+    // A day must match both day fields if either starts with `*`, and otherwise one of them.
+    let needs_both = fields[2].starts_with('*') || fields[4].starts_with('*');
+    let parser = CronParser::builder()
+        .seconds(Seconds::Disallowed)
+        .dom_and_dow(needs_both)
+        .sloppy_ranges(true)
+        .build();
+    for (place, (name, field)) in FIELDS.iter().zip(fields).enumerate() {
+        let mut alone = ["*"; 5];
+        alone[place] = field;
+        if !field
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"*/,-".contains(&it))
+            || parser.parse(&alone.join(" ")).is_err()
+        {
+            return Err(format!("the {name} field cannot be {field:?}"));
+        }
+    }
+    let is_hourly = fields[1] == "*";
+    Ok(Expression::Cron {
+        cron: Box::new(
+            parser
+                .parse(&fields.join(" "))
+                .map_err(|error| error.to_string())?,
+        ),
+        zone,
+        is_hourly,
+        catches_up: !is_hourly,
+    })
 }
 
 fn rate(span: &str) -> Result<Expression, String> {
@@ -159,6 +246,7 @@ fn cron(text: &str, zone: TimeZone) -> Result<Expression, String> {
         cron: Box::new(cron),
         zone,
         is_hourly: fields[1] == "*",
+        catches_up: false,
     })
 }
 
@@ -226,6 +314,14 @@ mod tests {
         cron(30 2 * * ? *)           | Europe/Berlin | 2027-03-27T00:00 | 2027-03-27T01:30 2027-03-29T00:30
         cron(30 2 * * ? *)           | Europe/Berlin | 2027-10-31T00:00 | 2027-10-31T00:30 2027-11-01T01:30
         cron(30 * * * ? *)           | Europe/Berlin | 2027-10-31T00:00 | 2027-10-31T00:30 2027-10-31T01:30 2027-10-31T02:30
+        crontab(*/20 8 * * 1-5)      | UTC           | 2027-01-01T08:30 | 2027-01-01T08:40 2027-01-04T08:00
+        crontab(0 0 * * 0)           | UTC           | 2027-01-01T00:00 | 2027-01-03T00:00 2027-01-10T00:00
+        crontab(0 0 * * 6-7)         | UTC           | 2027-01-01T00:00 | 2027-01-02T00:00 2027-01-03T00:00 2027-01-09T00:00
+        crontab(0 0 5 * mon)         | UTC           | 2027-01-01T00:00 | 2027-01-04T00:00 2027-01-05T00:00 2027-01-11T00:00
+        crontab(0 0 */2 * 1)         | UTC           | 2027-01-01T00:00 | 2027-01-11T00:00 2027-01-25T00:00
+        crontab(@monthly)            | UTC           | 2027-01-02T00:00 | 2027-02-01T00:00
+        crontab(30 2 * * *)          | Europe/Berlin | 2027-03-27T00:00 | 2027-03-27T01:30 2027-03-28T01:00 2027-03-29T00:30
+        crontab(30 2 * * *)          | Europe/Berlin | 2027-10-31T00:00 | 2027-10-31T00:30 2027-11-01T01:30
         rate(2 days)                 | Europe/Berlin | 2027-03-27T00:01 | 2027-03-29T00:00 2027-03-31T00:00
         at(2027-07-01T12:00:00)      | Asia/Kolkata  | 2027-01-01T00:00 | 2027-07-01T06:30 never";
 
@@ -271,6 +367,8 @@ mod tests {
             ("cron(0 0 ? * 2 soon)", "year field"),
             ("cron(0 0 * * * *)", "must be ?"),
             ("cron(0 0 * * *)", "this has 5"),
+            ("crontab(0 3 * * ? *)", "this has 6"),
+            ("crontab(0 25 * * *)", "hours field"),
             ("rate(0 minutes)", "value"),
             ("rate(5 seconds)", "unit"),
             ("at(tomorrow)", "a date and a time"),

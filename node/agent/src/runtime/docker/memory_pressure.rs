@@ -18,7 +18,6 @@ use crate::runtime::{RuntimeError, TaskId};
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The time for a killed task to give up its memory, before another task is chosen.
 const SETTLE: Duration = Duration::from_secs(2);
-const CRITICAL_PERCENT: u64 = 98;
 /// With less available memory, the kernel drops the code of running programs from its cache, and the machine all but stops.
 const AVAILABLE_MIN_MIB: u64 = 100;
 
@@ -58,11 +57,19 @@ fn is_machine_short(meminfo: &str) -> bool {
     available.is_some_and(|bytes| bytes + swap_bytes < AVAILABLE_MIN_MIB << 20)
 }
 
+/// Whether the tasks have left too little of their memory for the code of their programs.
+fn are_tasks_short(used_mib: u64, all_tasks_mib: u64) -> bool {
+    let headroom_mib = (all_tasks_mib / 50).max(AVAILABLE_MIN_MIB.min(all_tasks_mib / 10));
+    used_mib + headroom_mib > all_tasks_mib
+}
+
+/// Chooses among the tasks that exceed their reservation by more than `margin_mib`.
+///
 /// A task with a sticky volume gets a lead of half of all tasks' memory, so that it goes last unless it is the cause.
-fn victim(tasks: &BTreeMap<TaskId, Usage>, all_tasks_mib: u64) -> Option<TaskId> {
+fn victim(tasks: &BTreeMap<TaskId, Usage>, all_tasks_mib: u64, margin_mib: u64) -> Option<TaskId> {
     let above = tasks
         .iter()
-        .filter(|(_, task)| task.used_mib > task.reserved_mib);
+        .filter(|(_, task)| task.used_mib > task.reserved_mib + margin_mib);
     let score = |task: &Usage| {
         task.used_mib - task.reserved_mib
             + if task.has_sticky_volume {
@@ -81,7 +88,7 @@ impl Docker {
         };
         loop {
             sleep(CHECK_EVERY).await;
-            if self.is_memory_critical(driver) {
+            if self.eviction_margin_mib(driver).is_some() {
                 if let Err(error) = Box::pin(self.evict_for_memory(driver)).await {
                     warn!(%error, "cannot free memory; will retry");
                 }
@@ -90,10 +97,17 @@ impl Docker {
         }
     }
 
-    fn is_memory_critical(&self, driver: Driver) -> bool {
+    /// How far above its reservation a task must be to be killed now. `None` if there is enough memory.
+    fn eviction_margin_mib(&self, driver: Driver) -> Option<u64> {
+        if are_tasks_short(
+            used_mib(&driver.memory_directory(None)),
+            self.all_tasks_mib(),
+        ) {
+            return Some(0);
+        }
+        // Another program may be the cause, and then the deaths of small tasks would not help.
         let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let used_mib = used_mib(&driver.memory_directory(None));
-        is_machine_short(&meminfo) || used_mib * 100 > self.all_tasks_mib() * CRITICAL_PERCENT
+        is_machine_short(&meminfo).then_some(AVAILABLE_MIN_MIB)
     }
 
     async fn evict_for_memory(&self, driver: Driver) -> Result<(), RuntimeError> {
@@ -111,21 +125,19 @@ impl Docker {
             usages.insert(*id, usage);
         }
         // The kernel may have killed a task meanwhile.
-        let is_critical = self.is_memory_critical(driver);
-        match victim(&usages, self.all_tasks_mib()) {
-            Some(id) if is_critical => {
-                let Usage {
-                    used_mib,
-                    reserved_mib,
-                    ..
-                } = usages[&id];
-                let why = format!(
-                    "The machine ran out of memory. This task used {used_mib} MiB, and had reserved {reserved_mib} MiB."
-                );
-                self.evict(id, &tasks[&id], &why).await
-            }
-            Some(_) | None => Ok(()),
-        }
+        let margin_mib = self.eviction_margin_mib(driver);
+        let Some(id) = margin_mib.and_then(|it| victim(&usages, self.all_tasks_mib(), it)) else {
+            return Ok(());
+        };
+        let Usage {
+            used_mib,
+            reserved_mib,
+            ..
+        } = usages[&id];
+        let why = format!(
+            "The machine ran out of memory. This task used {used_mib} MiB, and had reserved {reserved_mib} MiB."
+        );
+        self.evict(id, &tasks[&id], &why).await
     }
 }
 
@@ -143,12 +155,20 @@ mod tests {
                 reserved_mib,
                 has_sticky_volume,
             });
-            victim(&(0..).map(id).zip(usages).collect(), 1000)
+            victim(&(0..).map(id).zip(usages).collect(), 1000, 5)
         };
         assert_eq!(chosen([(600, 550, false), (300, 100, false)]), Some(id(1)));
         assert_eq!(chosen([(450, 0, true), (20, 10, false)]), Some(id(1)));
         assert_eq!(chosen([(850, 0, true), (20, 10, false)]), Some(id(0)));
         assert_eq!(chosen([(450, 450, false), (450, 450, false)]), None);
+        assert_eq!(chosen([(450, 450, false), (5, 0, false)]), None);
+    }
+
+    #[test]
+    fn the_tasks_keep_headroom_on_small_and_large_machines() {
+        for (all, most) in [(500, 450), (3_000, 2_900), (100_000, 98_000)] {
+            assert!(!are_tasks_short(most, all) && are_tasks_short(most + 1, all));
+        }
     }
 
     #[test]

@@ -1,29 +1,52 @@
-//! Builds the pause image, whose only program sleeps forever. The program is a few machine instructions, so no registry is needed.
+//! Builds the pause image, whose only program sleeps until it gets SIGTERM. The program is a few machine instructions, so no registry is needed.
 
 use bytes::Bytes;
 
 /// The image's name. Engines cache the image, so change the tag whenever the program changes.
-pub(super) const IMAGE: &str = "quorate-pause:1";
+pub(super) const IMAGE: &str = "quorate-pause:2";
 
 /// The only file in the image.
 const PROGRAM: &str = "pause";
 
-/// x86-64 code that calls `pause()` in a loop.
+/// x86-64 code that blocks SIGTERM, waits for it, and exits. The kernel discards a signal that a container's first process has
+/// neither blocked nor a handler for, so a machine's shutdown would wait for the container.
 const X86_64: &[&[u8]] = &[
-    &[0xb8, 34, 0, 0, 0], // mov eax, 34
-    &[0x0f, 0x05],        // syscall
-    &[0xeb, 0xf7],        // jmp to the first
+    &[0x68, 0x00, 0x40, 0, 0],    // push 0x4000, the set of SIGTERM
+    &[0x31, 0xff],                // xor edi, edi
+    &[0x48, 0x89, 0xe6],          // mov rsi, rsp
+    &[0x31, 0xd2],                // xor edx, edx
+    &[0x41, 0xba, 0x08, 0, 0, 0], // mov r10d, 8
+    &[0xb8, 0x0e, 0, 0, 0],       // mov eax, 14
+    &[0x0f, 0x05],                // syscall: rt_sigprocmask
+    &[0x48, 0x89, 0xe7],          // wait: mov rdi, rsp
+    &[0x31, 0xf6],                // xor esi, esi
+    &[0xb8, 0x80, 0, 0, 0],       // mov eax, 128
+    &[0x0f, 0x05],                // syscall: rt_sigtimedwait
+    &[0x85, 0xc0],                // test eax, eax
+    &[0x78, 0xf0],                // js wait
+    &[0x31, 0xff],                // xor edi, edi
+    &[0xb8, 0x3c, 0, 0, 0],       // mov eax, 60
+    &[0x0f, 0x05],                // syscall: exit
 ];
 
-/// ARM64 code that calls `ppoll()` without descriptors or a timeout, because this architecture has no `pause()` system call.
-const AARCH64: &[&[u8]] = &[
-    &[0x00, 0x00, 0x80, 0xd2], // mov x0, 0
-    &[0x01, 0x00, 0x80, 0xd2], // mov x1, 0
-    &[0x02, 0x00, 0x80, 0xd2], // mov x2, 0
-    &[0x03, 0x00, 0x80, 0xd2], // mov x3, 0
-    &[0x28, 0x09, 0x80, 0xd2], // mov x8, 73
-    &[0x01, 0x00, 0x00, 0xd4], // svc 0
-    &[0xfa, 0xff, 0xff, 0x17], // b to the first
+/// The ARM64 code for what [`X86_64`] does.
+const AARCH64: &[u32] = &[
+    0xd288_0000, // mov x0, 0x4000
+    0xf81f_0fe0, // str x0, [sp, -16]!
+    0xd280_0000, // mov x0, 0
+    0x9100_03e1, // mov x1, sp
+    0xd280_0002, // mov x2, 0
+    0xd280_0103, // mov x3, 8
+    0xd280_10e8, // mov x8, 135
+    0xd400_0001, // svc 0: rt_sigprocmask
+    0x9100_03e0, // wait: mov x0, sp
+    0xd280_0001, // mov x1, 0
+    0xd280_1128, // mov x8, 137
+    0xd400_0001, // svc 0: rt_sigtimedwait
+    0xb7ff_ff80, // tbnz x0, 63, wait
+    0xd280_0000, // mov x0, 0
+    0xd280_0ba8, // mov x8, 93
+    0xd400_0001, // svc 0: exit
 ];
 
 /// The Dockerfile instructions to apply when importing the image.
@@ -50,11 +73,13 @@ fn program() -> Vec<u8> {
     const HEADERS: u64 = 64 + 56;
     const ADDRESS: u64 = 0x40_0000;
     let (machine, code) = if cfg!(target_arch = "aarch64") {
-        (183, AARCH64)
+        (
+            183,
+            AARCH64.iter().flat_map(|it| it.to_le_bytes()).collect(),
+        )
     } else {
-        (62, X86_64)
+        (62, X86_64.concat())
     };
-    let code = code.concat();
     let size = HEADERS + code.len() as u64;
     // Each field is a value and its width in bytes.
     let fields = [
@@ -92,13 +117,12 @@ fn program() -> Vec<u8> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use std::fs;
-    use std::os::unix::process::ExitStatusExt as _;
     use std::process::Command;
 
     use super::*;
 
     #[test]
-    fn the_program_in_the_image_waits_until_it_is_killed() {
+    fn the_program_in_the_image_waits_until_it_is_asked_to_end() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("image.tar");
         fs::write(&file, tar()).unwrap();
@@ -120,7 +144,11 @@ mod tests {
             std::thread::yield_now();
         }
         assert_eq!(state(), Some('S'));
-        program.kill().unwrap();
-        assert_eq!(program.wait().unwrap().signal(), Some(9));
+        rustix::process::kill_process(
+            rustix::process::Pid::from_child(&program),
+            rustix::process::Signal::TERM,
+        )
+        .unwrap();
+        assert_eq!(program.wait().unwrap().code(), Some(0));
     }
 }

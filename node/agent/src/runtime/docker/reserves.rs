@@ -96,6 +96,7 @@ impl Docker {
         };
         let limits = Limits {
             memory_mib: setup.memory_mib,
+            reserved_mib: setup.memory_mib.max(setup.container_memory_mib),
             denies_swap: setup.memory_mib > 0 && !setup.uses_swap,
             cpu_units: setup.cpu_units,
             cpu_shares: shares.clamp(SHARES.0, SHARES.1),

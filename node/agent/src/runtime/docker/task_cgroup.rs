@@ -22,6 +22,8 @@ const PARENT_SLICE: &str = "quorate.slice";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) memory_mib: u64,
+    /// The memory that the kernel leaves to the cgroup while others are above their share. cgroup v1 has no such setting.
+    pub(super) reserved_mib: u64,
     /// Whether memory beyond the limit must not go to swap.
     pub(super) denies_swap: bool,
     pub(super) cpu_units: u64,
@@ -38,6 +40,7 @@ impl Limits {
             |controller: Option<bool>, limit| if controller == Some(false) { 0 } else { limit };
         Self {
             memory_mib: if_has(info.memory_limit, self.memory_mib),
+            reserved_mib: if_has(info.memory_limit, self.reserved_mib),
             denies_swap: self.denies_swap && info.memory_limit != Some(false),
             cpu_units: if_has(info.cpu_cfs_quota, self.cpu_units),
             cpu_shares: if_has(info.cpu_shares, self.cpu_shares),
@@ -241,6 +244,11 @@ fn v2_settings(limits: Limits) -> Vec<Setting> {
             "memory.max",
             limits.memory_mib.saturating_mul(MIB).to_string(),
         ),
+        (
+            limits.reserved_mib > 0,
+            "memory.low",
+            limits.reserved_mib.saturating_mul(MIB).to_string(),
+        ),
         (limits.denies_swap, "memory.swap.max", "0".to_owned()),
         (
             limits.cpu_units > 0,
@@ -268,6 +276,11 @@ fn slice_properties(limits: Limits) -> Vec<String> {
             limits.memory_mib > 0,
             "MemoryMax",
             format!("{}M", limits.memory_mib),
+        ),
+        (
+            limits.reserved_mib > 0,
+            "MemoryLow",
+            format!("{}M", limits.reserved_mib),
         ),
         (limits.denies_swap, "MemorySwapMax", "0".to_owned()),
         (limits.cpu_units > 0, "CPUQuota", format!("{percent}%")),
@@ -314,6 +327,7 @@ mod tests {
         let task = TaskId::parse(&"a".repeat(32)).unwrap();
         let limits = Limits {
             memory_mib: 64,
+            reserved_mib: 32,
             denies_swap: true,
             cpu_units: 256,
             cpu_shares: 256,
@@ -339,6 +353,7 @@ mod tests {
             slice_properties(limits),
             [
                 "MemoryMax=64M",
+                "MemoryLow=32M",
                 "MemorySwapMax=0",
                 "CPUQuota=25%",
                 "CPUWeight=25",
@@ -348,6 +363,7 @@ mod tests {
         assert_eq!(written(Driver::CgroupfsV1, "cpu.shares"), "256");
         assert_eq!(written(Driver::CgroupfsV2, "cpu.weight"), "25");
         assert_eq!(written(Driver::CgroupfsV2, "pids.max"), "900");
+        assert_eq!(written(Driver::CgroupfsV2, "memory.low"), "33554432");
         let info = SystemInfo {
             memory_limit: Some(false),
             ..SystemInfo::default()

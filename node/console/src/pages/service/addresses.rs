@@ -3,21 +3,33 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use quorate_responses::{ecs, elbv2};
+use quorate_responses::{admin, ecs, elbv2};
 use serde_json::json;
 
-use crate::api::Result;
+use crate::api::{Result, quorate};
 use crate::context::Context;
 use crate::pages::balancers::elb;
 use crate::ui::widgets::{Tone, notice};
 
 const SHOWN_MAX: usize = 6;
 
-/// Renders the service's URLs. The result is empty for a user who may not read the load balancers.
+/// Renders the service's URLs. A user who may not read the load balancers gets those of the shared balancer.
 pub(super) async fn links(cx: &Context, service: &ecs::Service) -> Markup {
-    let all = urls(cx, &super::target_groups(service))
-        .await
-        .unwrap_or_default();
+    let all = match urls(cx, &super::target_groups(service)).await {
+        Ok(all) => all,
+        Err(_) => {
+            let call = quorate(
+                "DescribeServiceRoute",
+                json!({"cluster": cx.cluster, "service": service.service_name}),
+            );
+            let route: admin::ServiceRoute = cx.read_if_allowed(call).await.unwrap_or_default();
+            route
+                .urls
+                .into_iter()
+                .filter(|it| !it.contains('*'))
+                .collect()
+        }
+    };
     let links = html! { strong { "URL:" } @for url in all.iter().take(SHOWN_MAX) { " " a href=(url) target="_blank" rel="noreferrer" { (url) } } };
     html! { @if !all.is_empty() { (notice(Tone::Plain, links)) } }
 }

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use quorate_responses::{WithJson, cloudwatch, ecs, elbv2};
 use serde_json::{Value, json};
 
-use crate::api::call;
+use crate::api::{ApiError, call};
 use crate::context::Context;
 use crate::pages::balancers::elb;
 use crate::ui::chart::{Window, chart};
@@ -59,7 +59,10 @@ pub(super) async fn card(cx: &Context, service: &ecs::Service) -> Markup {
     section(
         "Metrics",
         cx.send_if_allowed(call("cloudwatch", "GetMetricData", input))
-            .await,
+            .await.map_err(|error| match error.status {
+                403 => ApiError::invalid("Charts need the permission cloudwatch:GetMetricData, which covers all clusters. The command quorate top shows what your tasks use now."),
+                _ => error,
+            }),
         |data| {
             // The newest period is incomplete, so its sum would look like a drop.
             let whole = points(&data, "requests")

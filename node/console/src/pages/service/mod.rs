@@ -125,6 +125,25 @@ fn project_link(cx: &Context, service: &ecs::Service) -> Markup {
     html! { @if let Some(tag) = tag { a href=(cx.url(&["projects", &tag.value])) { (tag.value) } } }
 }
 
+/// How a deployment replaces tasks. A sticky volume overrides the percentages.
+fn update_order(
+    configuration: &ecs::DeploymentConfiguration,
+    definition: &ecs::TaskDefinition,
+) -> String {
+    let strategy = crate::ui::format::words(&configuration.strategy);
+    let mut labels = definition
+        .volumes
+        .iter()
+        .filter_map(|it| it.docker_volume_configuration.labels.get("quorate.sticky"));
+    if labels.any(|it| it == "true") {
+        return format!("{strategy}; each old task stops before its successor starts");
+    }
+    format!(
+        "{strategy}, {}–{}% of the tasks",
+        configuration.minimum_healthy_percent, configuration.maximum_percent
+    )
+}
+
 async fn overview(
     cx: &Context,
     service: &ecs::Service,
@@ -153,12 +172,7 @@ async fn overview(
         (true, false) => "On",
         (false, _) => "Off",
     };
-    let limits = format!(
-        "{}, {}–{}% of the tasks",
-        crate::ui::format::words(&configuration.strategy),
-        configuration.minimum_healthy_percent,
-        configuration.maximum_percent
-    );
+    let limits = update_order(configuration, &definition);
     let details = facts(&[
         ("Project", &project_link(cx, service)),
         ("Image", &configuration::images(&definition)),

@@ -2,7 +2,8 @@
 //! refused or not applied, and the members that are passed to agents as JSON.
 //!
 //! Features are derived from the stored document and are not replicated, so they also cover definitions that an older release registered.
-//! `apply` reads `completes_within` and `read_only_volumes`, so a change to how those two are derived needs a new state version.
+//! `apply` reads `completes_within`, `read_only_volumes`, `local_data` and `profile`, so a change to how those are derived needs a new
+//! state version.
 //! Only the leader's decisions and the responses of the API may use the other features.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use quorate_resources::extensions::{
     ARGUMENT_PREFIX, ARGUMENTS_CAPABILITY, BASE64_SUFFIX, CAPABILITY, Extensions,
     FOLLOW_DATA_LABEL, LABEL,
 };
+use quorate_resources::profile::{self, Profile};
 use serde_json::{Map, Value};
 
 pub use super::FeatureCache;
@@ -104,6 +106,8 @@ pub struct Features {
     pub host_access: Vec<&'static str>,
     /// Whether the task has no host access and no (shareable) Docker volume. Only such a task may run on another cluster's instances.
     pub is_confined: bool,
+    /// Set for a task of `quorate up` or `quorate launch`.
+    pub profile: Option<Profile>,
     /// Members that a task runs without, each with the attribute of an agent that applies it, if there is one.
     best_effort: BTreeMap<String, Option<&'static str>>,
 }
@@ -138,6 +142,9 @@ impl Features {
             ..Self::default()
         };
         let containers = items(document.get("containerDefinitions"));
+        features.profile = containers
+            .first()
+            .and_then(|it| Profile::parse(it["dockerLabels"][profile::LABEL].as_str()));
         features.refuse_first(document, UNSUPPORTED_TASK_MEMBERS);
         for container in containers.iter().filter_map(Value::as_object) {
             let container = features.read_container(container);

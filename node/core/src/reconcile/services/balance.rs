@@ -151,5 +151,5 @@ fn may_begin_at(service_view: &ServiceView<'_>, deployment: &Deployment) -> Opti
     let budget = usize::try_from(service_view.policy.moves_per_minute).unwrap_or(usize::MAX);
     let in_the_way = service_view.state.moves().nth(budget.saturating_sub(1));
     let freed_at = in_the_way.map(|at| at.plus_ms(MOVES_WINDOW_MS));
-    freed_at.max(throttle::may_start_at(deployment, 1))
+    freed_at.max(throttle::may_start_at(service_view.state, deployment, 1))
 }

@@ -75,8 +75,7 @@ impl<'a> TaskTemplate<'a> {
             .state
             .data_home_of_service(service_view.service, definition);
         if !revision.image_digests.is_empty() {
-            need.platforms =
-                ImagePlatforms::of(service_view.state, definition, &revision.image_digests);
+            need.platforms = ImagePlatforms::of_deployment(service_view.state, deployment.id);
         }
         if needs_task_network(service_view.state, revision) {
             need.attributes.push(SUBNET_ATTRIBUTE.to_owned());
@@ -237,7 +236,13 @@ pub(super) fn obstacle(
     let needs_network = state
         .revision(id)
         .is_some_and(|it| needs_task_network(state, it));
+    let paths = state.revision(id).and_then(|it| {
+        Some(state.path_needs(&it.service.cluster, state.definition(&it.spec.definition)?))
+    });
     move |instance| {
+        if let Some(path) = paths.iter().flatten().find(|it| !it.is_met_by(instance)) {
+            return Some(path.to_string());
+        }
         let image = images.iter().find(|it| !it.runs_on(instance));
         let is_outside = needs_network && instance.attribute(SUBNET_ATTRIBUTE).is_none();
         image.map(ToString::to_string).or_else(|| {
@@ -503,6 +508,7 @@ pub(super) fn closeness(why: &Refusal) -> u8 {
         Refusal::AgentDisconnected | Refusal::RuntimeDown => 1,
         Refusal::Overcommitted => 2,
         Refusal::Platform(_)
+        | Refusal::Path(_)
         | Refusal::Attribute(_)
         | Refusal::Network(_)
         | Refusal::OldCopy(_)

@@ -12,7 +12,7 @@ use crate::documents::Controller;
 use crate::ids::{DeploymentId, TaskId};
 use crate::monitoring::ALARM;
 use crate::placement::{Refusal, Refused, RuleError};
-use crate::state::{Deployment, Instance, Membership, StopCode, Task, Topic};
+use crate::state::{Deployment, FinalExit, Instance, Membership, StopCode, Task, Topic};
 use crate::table::RowKey;
 
 /// The last sentence of placement failure messages, as in ECS.
@@ -246,6 +246,29 @@ pub(super) fn tripped(service_view: &ServiceView<'_>, id: DeploymentId) -> Strin
     of(service_view, text)
 }
 
+pub(super) fn exited(service_view: &ServiceView<'_>, id: DeploymentId, exit: FinalExit) -> String {
+    of(
+        service_view,
+        format!("(deployment {id}) deployment failed: {exit}."),
+    )
+}
+
+pub(super) fn stops_last(service_view: &ServiceView<'_>, task: &Task) -> String {
+    let text = format!(
+        "keeps (task {}) running until the other tasks have left (container-instance {}), because its data cannot move.",
+        task.id, task.instance
+    );
+    of(service_view, text)
+}
+
+pub(super) fn kept_on_newer_data(service_view: &ServiceView<'_>) -> String {
+    let text = format!(
+        "stays on its failed deployment. {}",
+        quorate_resources::profile::NEWER_DATA_ADVICE
+    );
+    of(service_view, text)
+}
+
 pub(super) fn alarm_fired(service_view: &ServiceView<'_>, id: DeploymentId, alarm: &str) -> String {
     of(
         service_view,
@@ -315,7 +338,16 @@ pub(super) fn unchecked(service_view: &ServiceView<'_>) -> String {
     )
 }
 
-pub(super) fn given_up(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+pub(super) fn given_up(service_view: &ServiceView<'_>, deployment: &Deployment) -> String {
+    if let Some(exit) = deployment.final_exit {
+        return of(
+            service_view,
+            format!(
+                "is not running all its tasks: {exit}. Start a new deployment to run it again."
+            ),
+        );
+    }
+    let id = deployment.id;
     let text = format!(
         "was unable to start tasks because (deployment {id}) failed. Start a new deployment of the service and try again."
     );
@@ -518,6 +550,7 @@ fn refusal_text(why: &Refusal) -> String {
         }
         Refusal::VolumeBlocked(block) => format!("cannot take the task. {block}"),
         Refusal::Platform(image) => format!("cannot take the task. {image}"),
+        Refusal::Path(need) => format!("cannot take the task. {need}"),
         Refusal::Network(obstacle) => format!("cannot take the task. {obstacle}"),
         Refusal::Capacity(_)
         | Refusal::NotActive

@@ -8,7 +8,7 @@ use crate::documents::Stage;
 use crate::ids::DeploymentId;
 use crate::monitoring::DeploymentAlarms;
 use crate::state::health::{healthy_at, steady_at};
-use crate::state::{Deployment, Pause, PauseStatus, Rollout, RolloutStatus, Topic};
+use crate::state::{Deployment, FinalExit, Pause, PauseStatus, Rollout, RolloutStatus, Topic};
 use crate::time::Millis;
 
 /// Each new task restarts the bake time for alarms. The wait ends regardless once the oldest task has been healthy for this many
@@ -173,6 +173,8 @@ const HELD: &str = "A lifecycle hook was not continued.";
 enum EarlyEnd {
     /// The circuit breaker tripped.
     Tripped,
+    /// The limit on restarts is reached.
+    Exited(FinalExit),
     /// A caller requested a stop or a rollback.
     Requested {
         is_rollback: bool,
@@ -213,6 +215,9 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
     if is_rollback || status == Some(RolloutStatus::StopRequested) {
         return Some(EarlyEnd::Requested { is_rollback });
     }
+    if let Some(exit) = primary.final_exit {
+        return Some(EarlyEnd::Exited(exit));
+    }
     if primary.traffic.is_some() && !traffic::is_routable(service_view.state, primary) {
         return Some(EarlyEnd::Unroutable);
     }
@@ -246,6 +251,10 @@ fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
             )
         }
         EarlyEnd::AlarmMissing(_) => ("An alarm of the deployment does not exist.", true),
+        EarlyEnd::Exited(_) => (
+            "A task failed, and its restart policy allows no further start.",
+            false,
+        ),
         EarlyEnd::Tripped => (TRIPPED, service.spec.breaker.rollback),
         EarlyEnd::Requested { is_rollback } => (STOPPED, is_rollback),
         EarlyEnd::Held => (HELD, true),
@@ -258,6 +267,7 @@ fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
     plan.emit(match why {
         EarlyEnd::Alarm(ref name) => messages::alarm_fired(service_view, primary.id, name),
         EarlyEnd::AlarmMissing(ref name) => messages::alarm_missing(service_view, primary.id, name),
+        EarlyEnd::Exited(exit) => messages::exited(service_view, primary.id, exit),
         EarlyEnd::Tripped => messages::tripped(service_view, primary.id),
         EarlyEnd::Requested { .. } => messages::stopped_by_caller(service_view, primary.id),
         EarlyEnd::Held => messages::held(service_view, primary.id),
@@ -270,8 +280,14 @@ fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
     let back = service
         .completed
         .filter(|to| wants_rollback && !is_coming_back && *to != primary.id);
+    let is_unsafe = service.has_newer_data
+        && primary.traffic.is_none()
+        && !matches!(why, EarlyEnd::Requested { .. });
+    if is_unsafe && back.is_some() {
+        plan.emit(messages::kept_on_newer_data(service_view));
+    }
     match back {
-        Some(to) => {
+        Some(to) if !is_unsafe => {
             plan.turns.push(Transition::RollBack {
                 from: primary.id,
                 to,
@@ -280,7 +296,7 @@ fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
             });
             plan.emit(messages::rolling_back(service_view, to));
         }
-        None => plan.turns.push(Transition::Fail {
+        Some(_) | None => plan.turns.push(Transition::Fail {
             deployment: primary.id,
             reason: reason.to_owned(),
             tripped: matches!(why, EarlyEnd::Tripped),
@@ -294,6 +310,7 @@ fn back_reason(why: &EarlyEnd, to: DeploymentId) -> String {
             format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
         }
         EarlyEnd::Requested { .. }
+        | EarlyEnd::Exited(_)
         | EarlyEnd::Held
         | EarlyEnd::HookFailed
         | EarlyEnd::Unroutable

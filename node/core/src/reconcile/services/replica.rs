@@ -7,12 +7,15 @@ use super::plan::Plan;
 use super::view::{Member, ServiceView, TaskRole};
 use super::{balance, launch, messages, order, pulls, throttle};
 use crate::documents::Scheduling;
+use crate::ids::TaskId;
 use crate::mint::IdGenerator;
 use crate::state::{Deployment, Rollout, Task, Topic};
 use crate::time::Millis;
 
 /// How often a service checks whether an unhealthy task is still in doubt.
 const DOUBT_POLL_MS: u64 = 15_000;
+/// How often a task that stops last checks whether the other tasks have left its instance.
+const DRAIN_POLL_MS: u64 = 3_000;
 
 pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let staying = service_view.staying().count() as u64;
@@ -26,10 +29,36 @@ pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: 
     let surplus = balance::advance_move(service_view, plan, surplus, &mut healthy);
     let too_many = order::first(service_view, service_view.staying(), surplus);
     stop(service_view, plan, too_many, &mut healthy);
-    replace(service_view, plan, short, &mut healthy, |_| false);
-    report_if_blocked(service_view, plan, short, surplus);
+    let kept = kept_by_drain(service_view, plan);
+    replace(service_view, plan, short, &mut healthy, |task| {
+        kept == Some(task.id)
+    });
+    if kept.is_none() {
+        report_if_blocked(service_view, plan, short, surplus);
+    }
     plan.look_at(service_view.next_health_change());
     balance::begin(service_view, plan, mint);
+}
+
+/// The service's task that keeps running on its draining instance, because it cannot move and other tasks have not left yet.
+pub(super) fn kept_by_drain(service_view: &ServiceView<'_>, plan: &mut Plan) -> Option<TaskId> {
+    let mut draining = service_view
+        .members
+        .iter()
+        .filter(|one| one.role == TaskRole::Draining);
+    let member = draining.find(|one| {
+        service_view
+            .state
+            .awaited_before_drain_of(one.task)
+            .is_some()
+    })?;
+    plan.look_at(Some(service_view.now.plus_ms(DRAIN_POLL_MS)));
+    plan.emit_about(
+        service_view,
+        Topic::Blocked,
+        messages::stops_last(service_view, member.task),
+    );
+    Some(member.task.id)
 }
 
 /// Starts as many of `missing` tasks as may be started and can be placed.
@@ -207,7 +236,8 @@ fn unhealthy_allowance(service_view: &ServiceView<'_>, plan: &Plan, healthy: u64
 
 /// The end of the deployment's launch backoff, if a backoff is in effect.
 fn backoff_end(service_view: &ServiceView<'_>, deployment: &Deployment) -> Option<Millis> {
-    throttle::may_start_at(deployment, service_view.desired).filter(|at| *at > service_view.now)
+    throttle::may_start_at(service_view.state, deployment, service_view.desired)
+        .filter(|at| *at > service_view.now)
 }
 
 /// Emits an event if tasks need to start or stop but none can, or if missing tasks will not be started.
@@ -231,7 +261,7 @@ pub(super) fn report_if_blocked(
         plan.emit_about(
             service_view,
             Topic::Blocked,
-            messages::given_up(service_view, failed.id),
+            messages::given_up(service_view, failed),
         );
         return;
     }

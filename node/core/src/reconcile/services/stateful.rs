@@ -36,7 +36,7 @@ pub(super) fn plan_tasks(view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdG
     let mut records =
         Vec::from_iter((0..view.service.replica_count()).filter_map(|index| record(view, index)));
     let is_throttled = start(view, plan, &mut records, mint);
-    if plan.start.is_empty() {
+    if plan.start.is_empty() && replica::kept_by_drain(view, plan).is_none() {
         stop(view, plan, &mut records, is_throttled);
     }
     if records != view.service.replicas {

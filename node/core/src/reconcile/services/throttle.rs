@@ -4,13 +4,15 @@
 //! desired count. The delay starts at ten seconds and doubles with each round. A task that stays healthy, or a new deployment,
 //! resets it.
 
-use crate::state::Deployment;
+use crate::state::{Deployment, State};
 use crate::time::Millis;
 
 /// The first delay.
 const FIRST_MS: u64 = 10_000;
 /// The longest delay: ECS's 27 minutes.
 const LONGEST_MS: u64 = 27 * 60 * 1000;
+/// The longest delay for a task that behaves as under Docker Compose: Docker's minute.
+const PROFILE_LONGEST_MS: u64 = 60_000;
 /// From this round on, a service event is emitted.
 const REPORTED_ROUND: u64 = 3;
 
@@ -28,8 +30,14 @@ fn backoff_ms(rounds: u64) -> u64 {
 }
 
 /// When the deployment may start tasks again, if it has failed.
-pub(super) fn may_start_at(deployment: &Deployment, desired: u64) -> Option<Millis> {
-    let backoff_ms = backoff_ms(rounds(deployment, desired));
+pub(super) fn may_start_at(state: &State, deployment: &Deployment, desired: u64) -> Option<Millis> {
+    let mut backoff_ms = backoff_ms(rounds(deployment, desired));
+    if state
+        .definition(&deployment.definition)
+        .is_some_and(|it| it.features().profile.is_some())
+    {
+        backoff_ms = backoff_ms.min(PROFILE_LONGEST_MS);
+    }
     deployment.failed_at.map(|at| at.plus_ms(backoff_ms))
 }
 

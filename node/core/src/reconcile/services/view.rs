@@ -12,8 +12,7 @@ use crate::mint::IdGenerator;
 use crate::reconcile::Policy;
 use crate::state::health::{healthy_at, is_healthy, unhealthy_at};
 use crate::state::{
-    Deployment, DesiredStatus, Health, InstanceStatus, Rollout, Service, State, Task, TaskSet,
-    TaskStatus,
+    Deployment, DesiredStatus, Health, InstanceStatus, Service, State, Task, TaskSet, TaskStatus,
 };
 use crate::time::Millis;
 
@@ -242,12 +241,12 @@ impl<'a> ServiceView<'a> {
     /// The deployment that may start tasks.
     pub(super) fn starter(&self) -> Option<&'a Deployment> {
         self.lead
-            .filter(|lead| lead.rollout != Rollout::Failed && !lead.is_draining())
+            .filter(|lead| !lead.has_given_up() && !lead.is_draining())
     }
 
     /// The lead deployment, if it has failed and therefore starts no tasks.
     pub(super) fn failed(&self) -> Option<&'a Deployment> {
-        self.lead.filter(|lead| lead.rollout == Rollout::Failed)
+        self.lead.filter(|lead| lead.has_given_up())
     }
 
     /// Whether fewer than the desired number of tasks are staying or merely outdated.

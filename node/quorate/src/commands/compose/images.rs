@@ -1,6 +1,6 @@
 //! Builds a project's images, and reads the volumes and ports that they declare.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::Client;
 use quorate_compose::{Build, IMAGE_SOURCE, Options, Project, SOURCE_LABEL, Service};
@@ -34,7 +34,9 @@ impl Image {
                 .get(SOURCE_LABEL)
                 .is_some_and(|it| it == IMAGE_SOURCE)
         });
-        let stops_first = (service.stops_first || has_own_volume) && !service.is_job();
+        let has_volumes = service.definition.get("volumes").is_some();
+        let stops_first =
+            (service.stops_first && has_volumes || has_own_volume) && !service.is_job();
         let is_changed = !before.container_definitions.is_empty() && !has_image(before, &self.name);
         (self.has_pull_failed && stops_first && is_changed).then(|| {
             format!("services.{}.image: this machine could not pull {}. The service stops before its instance pulls the image, and is down if that fails too. Check the image's name.", service.name, self.name)
@@ -50,11 +52,19 @@ fn has_image(definition: &ecs::TaskDefinition, name: &str) -> bool {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub(super) struct Images {
     /// The cluster that the user means, if it is not the default.
     cluster: Option<String>,
     rebuilds: bool,
     is_dry_run: bool,
+    pub(super) pulls_all: bool,
+    /// Whether `pull_policy` applies.
+    pub(super) pulls_by_policy: bool,
+    /// The images whose tags are pulled again, each with the digests that this machine found for it.
+    pub(super) pulls: BTreeMap<String, BTreeSet<String>>,
+    /// What this run has built, by repository. Services with the same sources share a repository.
+    built: BTreeMap<String, String>,
     /// The images, by their names in the Compose file.
     known: BTreeMap<String, Image>,
     pub(super) changes: Vec<Change>,
@@ -112,6 +122,24 @@ impl Images {
         }
     }
 
+    /// Pulls the image again if `--pull` or the file's `pull_policy` asks for that, and records its digests.
+    async fn pull_if_asked(
+        &mut self,
+        client: &Client,
+        project: &Project,
+        name: &str,
+    ) -> Result<()> {
+        if self.pulls_all || self.pulls_by_policy && project.always_pulled.contains(name) {
+            let digests = if self.is_dry_run {
+                BTreeSet::new()
+            } else {
+                image::pull_again(client, name).await?
+            };
+            self.pulls.insert(name.to_owned(), digests);
+        }
+        Ok(())
+    }
+
     /// Builds or inspects a service's images, and adds what they declare to `options`. `before` is the deployed definition.
     pub(super) async fn prepare(
         &mut self,
@@ -135,6 +163,9 @@ impl Images {
                 let name = self
                     .build(client, &container.image, build, is_selected)
                     .await?;
+                if is_selected && build.is_none() {
+                    self.pull_if_asked(client, project, &name).await?;
+                }
                 // A new image is pulled for inspection, because the Compose file may rely on what it declares.
                 let is_new = is_unchecked || !has_image(before, &name);
                 let matters = service.replicas == Some(1)
@@ -198,6 +229,9 @@ impl Images {
         let Some(sources) = sources else {
             return Ok(name.to_owned());
         };
+        if let Some(built) = self.built.get(&sources.repository) {
+            return Ok(built.clone());
+        }
         let intended = Intended::Cluster(self.cluster.as_deref());
         intended
             .check_repository(client, &sources.repository)
@@ -221,10 +255,13 @@ impl Images {
             return Ok(found);
         }
         self.changes.push(Change::new("build", "image", name));
-        if self.is_dry_run {
-            return Ok(name.to_owned());
-        }
-        build::run(client, sources, name, intended).await
+        let built = if self.is_dry_run {
+            name.to_owned()
+        } else {
+            build::run(client, sources, name, intended).await?
+        };
+        self.built.insert(sources.repository.clone(), built.clone());
+        Ok(built)
     }
 
     /// Puts the images into a service's definition.

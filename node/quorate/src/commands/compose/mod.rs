@@ -70,7 +70,7 @@ pub(crate) struct AnyWords {
 }
 
 const STOP_HINT: &str = "`quorate up --scale SERVICE=0` stops a service, and `quorate up --scale SERVICE=1` starts it again. `quorate down` stops the whole project and keeps its data";
-const PULL_HINT: &str = "`quorate up --force-recreate [SERVICE]` makes the instances pull the image tags again, and `quorate up --build` builds the images again";
+const PULL_HINT: &str = "`quorate up --pull always [SERVICE]` makes the instances pull the image tags again, and `quorate up --build` builds the images again";
 
 pub(crate) async fn run(command: ComposeCommand) -> Result<()> {
     match command {

@@ -49,6 +49,9 @@ pub(crate) struct UpArgs {
     /// Build images even if their sources have not changed
     #[arg(long)]
     build: bool,
+    /// Whether to pull image tags again. A pull that changes an image makes a version, which you can roll back
+    #[arg(long, value_parser = ["always", "missing", "policy"], default_value = "policy", value_name = "WHEN")]
+    pull: String,
     /// Redeploy every service even if it has not changed. This pulls image tags again
     #[arg(long)]
     force_recreate: bool,
@@ -126,6 +129,7 @@ impl UpArgs {
                 .filter_map(|it| project.service_of(it))
                 .map(|it| it.name.clone())
                 .collect(),
+            pulls: images.pulls.clone(),
             force_recreate: self.force_recreate,
             reset: self.reset,
             remove_orphans: self.remove_orphans,
@@ -191,6 +195,9 @@ impl UpArgs {
             intended = is_known.then(|| deployed.cluster.clone());
         }
         let mut images = Images::new(self.build, self.change.dry_run, intended);
+        images.pulls_all =
+            self.pull == "always" || self.force_recreate && options.services.is_empty();
+        images.pulls_by_policy = self.pull == "policy";
         // The selected services come first, because another service may have the same image.
         let others = draft.services.iter().filter(|it| !selected.contains(it));
         for service in selected.iter().copied().chain(others) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use quorate_client::Client;
 use quorate_compose::Notes;
-use quorate_responses::project::{Action, ProjectList, Submission, Version};
+use quorate_responses::project::{Action, ProjectList, Query, Submission, Version};
 use serde_json::json;
 
 use super::lookup::{self, ProjectArgs};
@@ -15,6 +15,7 @@ use crate::commands::ClientArgs;
 use crate::commands::logs::warn;
 use crate::commands::volume::jobs::confirm;
 use crate::render::{Format, row, show, show_text, table, time};
+use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct DownArgs {
@@ -183,10 +184,11 @@ pub(super) async fn list(command: &ProjectCommand, client_args: &ClientArgs) -> 
                     } else {
                         &it.written_name
                     };
-                    let newest = it
+                    let mut newest = it
                         .versions
                         .first()
                         .map_or_else(|| vec![String::new(); HEADS.len()], cells);
+                    newest[2] = format!("{:?}", it.health).to_uppercase();
                     [row![name, it.cluster, it.services.len()], newest].concat()
                 });
                 table(
@@ -196,7 +198,17 @@ pub(super) async fn list(command: &ProjectCommand, client_args: &ClientArgs) -> 
             })
         }
         ProjectCommand::History(args) => {
-            let versions = args.deployed(&client).await?.versions;
+            let query = Query {
+                name: Some(args.deployed(&client).await?.name),
+                with_details: true,
+                ..Query::default()
+            };
+            let found: ProjectList = client
+                .call_quorate("DescribeProjects", json!(query))
+                .await
+                .map_err(refusal)?
+                .typed()?;
+            let versions = Vec::from_iter(found.projects.into_iter().flat_map(|it| it.versions));
             let rows = versions
                 .iter()
                 .map(|it| [cells(it), row![it.submitted_by, it.reason]].concat());

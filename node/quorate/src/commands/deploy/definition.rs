@@ -55,7 +55,10 @@ pub(super) fn replace(
     let names: Vec<String> = containers.into_iter().flatten().map_while(name).collect();
     for new in images {
         let place = place(&names, new)?;
-        definition["containerDefinitions"][place]["image"] = json!(new.image);
+        quorate_presentation::definition::set_image(
+            &mut definition["containerDefinitions"][place],
+            &new.image,
+        );
     }
     Ok(())
 }

@@ -181,17 +181,40 @@ pub(super) async fn inspect(
     Ok(Box::pin(quorate_agent::inspect_image(&Default::default(), image)).await)
 }
 
+fn docker(words: &[&str]) -> bool {
+    std::process::Command::new("docker")
+        .args(words)
+        .output()
+        .is_ok_and(|it| it.status.success())
+}
+
+/// Pulls a tag of an outside registry again, and returns the digests that it has now. Returns none if this machine cannot tell.
+pub(super) async fn pull_again(
+    client: &Client,
+    image: &str,
+) -> Result<std::collections::BTreeSet<String>, Failure> {
+    let before = inspect(client, image).await?;
+    let is_built_here = before.as_ref().is_some_and(|it| it.local_id.is_some());
+    if is_built_here
+        || image.contains('@')
+        || is_in_registry(client, image).await?
+        || !docker(&["pull", "--quiet", "--", image])
+    {
+        return Ok(Default::default());
+    }
+    let facts = inspect(client, image).await?.unwrap_or_default();
+    // Docker's containerd store would take the image for one that was built here.
+    if facts.local_id.is_some() {
+        docker(&["rmi", "--", image]);
+    }
+    Ok(facts.digests.into_iter().collect())
+}
+
 /// Also returns whether this machine has an engine that tried to pull the image and failed.
 pub(super) async fn inspect_or_pull(
     client: &Client,
     image: &str,
 ) -> Result<(Option<quorate_agent::ImageFacts>, bool), Failure> {
-    let docker = |words: &[&str]| {
-        std::process::Command::new("docker")
-            .args(words)
-            .output()
-            .is_ok_and(|it| it.status.success())
-    };
     let mut has_pull_failed = false;
     let mut facts = inspect(client, image).await?;
     if facts.is_none() && !is_in_registry(client, image).await? {

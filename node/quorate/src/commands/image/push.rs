@@ -128,7 +128,7 @@ pub(super) async fn facts(
     Ok(Some(quorate_agent::ImageFacts {
         volumes,
         ports,
-        local_id: None,
+        ..Default::default()
     }))
 }
 

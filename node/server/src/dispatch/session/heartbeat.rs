@@ -10,7 +10,9 @@ use quorate_core::{Command, Millis, State};
 use quorate_proto::agent::{FaultOrders, FaultReport, Heartbeat, MachineHealth, Removals};
 
 use super::{EndReason, Session, commit, item};
-use crate::dispatch::{balancing, claims, machine, neighbours, network, pulls, replicas};
+use crate::dispatch::{
+    balancing, claims, host_paths, machine, neighbours, network, pulls, replicas,
+};
 
 impl Session {
     /// Records what the heartbeat reports, and answers it.
@@ -42,6 +44,8 @@ impl Session {
         let fault_orders = self.exchange_faults(&state, &heartbeat.fault_reports);
         let pull_orders = pulls::orders(&state, &self.dispatcher.arn_scope, id, now);
         self.record(pulls::report(me, &pull_orders, &heartbeat.pull_reports));
+        let (wanted_paths, found) = host_paths::exchange(&state, id, &heartbeat.host_paths);
+        self.record(found);
         let (hook, result) = hooks::exchange(&state, id, heartbeat.hook_report, now);
         self.record(result);
         let jobs = quorate_api::volumes::steps::exchange(
@@ -78,6 +82,7 @@ impl Session {
             neighbours,
             pull_orders,
             removals,
+            wanted_paths,
             ..reply
         })
         .await

@@ -3,6 +3,7 @@
 mod provider;
 mod response;
 mod session;
+mod submissions;
 mod updates;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 
 use self::response::{Response, redirect, refusal};
 use self::session::Session;
+use self::submissions::{Submission, Submissions};
 use self::updates::Updates;
 use super::api_service::{ApiService, CALL_TIME, check_size, request_id};
 use super::protocol::checked;
@@ -37,6 +39,7 @@ const READ_TIME: Duration = Duration::from_secs(3);
 pub(super) struct Console {
     gateway: Gateway,
     updates: Updates,
+    submissions: Submissions,
 }
 
 /// Whether the request is for the console, or is a browser's request for `/`. Signed requests always go to the API instead.
@@ -80,6 +83,7 @@ impl Console {
         Self {
             gateway,
             updates: Updates::default(),
+            submissions: Submissions::default(),
         }
     }
 
@@ -194,6 +198,7 @@ impl Console {
         let Session {
             principal, csrf, ..
         } = session;
+        let submission = form.as_ref().and_then(|it| Submission::of(&parts.uri, it));
         let render = async {
             let request = Request {
                 path: path.to_owned(),
@@ -205,20 +210,20 @@ impl Console {
                 now_s: clock::wall().as_epoch_seconds(),
                 version: version(),
                 nodes: self.origins(parts),
-                api: caller(api, principal),
+                api: caller(api, principal.clone(), submission),
             };
             quorate_console::respond(request).await
         };
         let reply = if is_refresh {
             self.updates.paced(render.boxed()).await
         } else {
-            render.boxed().await
+            self.submissions.once(submission, render.boxed()).await
         };
         // The first check read this node's state, which may have lagged. The page's linearizable reads have brought it up to date.
         if is_read && self.session(api, parts).is_none() {
             return self.ask_to_sign_in(parts);
         }
-        into_response(reply)
+        into_response(api, &principal, reply)
     }
 
     fn origins(&self, parts: &Parts) -> Vec<String> {
@@ -236,17 +241,26 @@ impl Console {
     }
 }
 
-fn caller(api: &Arc<ApiService>, principal: Principal) -> quorate_console::Api {
+fn caller(
+    api: &Arc<ApiService>,
+    principal: Principal,
+    submission: Option<Submission>,
+) -> quorate_console::Api {
     let api = Arc::clone(api);
     Arc::new(move |call| {
         let (api, principal) = (Arc::clone(&api), principal.clone());
-        async move { execute(&api, principal, call).await }.boxed()
+        async move { execute(&api, principal, call, submission).await }.boxed()
     })
 }
 
 /// Takes the same path as a signed call, from validation to the audit log.
-async fn execute(api: &ApiService, principal: Principal, call: ApiCall) -> Result<Value, ApiError> {
-    let answer = match prepare(principal, call) {
+async fn execute(
+    api: &ApiService,
+    principal: Principal,
+    call: ApiCall,
+    submission: Option<Submission>,
+) -> Result<Value, ApiError> {
+    let answer = match prepare(principal, call, submission) {
         Ok(call) => api.handle_admitted(call).await,
         Err(error) => error.into(),
     };
@@ -258,7 +272,12 @@ async fn execute(api: &ApiService, principal: Principal, call: ApiCall) -> Resul
     }
 }
 
-fn prepare(principal: Principal, call: ApiCall) -> Result<Call, Exception> {
+fn prepare(
+    principal: Principal,
+    call: ApiCall,
+    submission: Option<Submission>,
+) -> Result<Call, Exception> {
+    let repeatable_id = submission.map(|it| it.request_id(&call));
     let service = Service::all()
         .find(|one| one.name() == call.service)
         .ok_or_else(|| Exception::unknown_operation(call.operation))?;
@@ -280,7 +299,9 @@ fn prepare(principal: Principal, call: ApiCall) -> Result<Call, Exception> {
         at,
         operation: decoded.operation.to_owned(),
         body: decoded.input,
-        request_id: request_id(),
+        request_id: repeatable_id
+            .filter(|_| operation.kind() == quorate_api::Kind::Write)
+            .unwrap_or_else(request_id),
         deadline: Instant::now() + if is_slow { CALL_TIME } else { READ_TIME },
     })
 }
@@ -290,10 +311,10 @@ fn has_csrf_of(form: &Params, session: &Session) -> bool {
     bool::from(form.get("csrf").as_bytes().ct_eq(session.csrf.as_bytes()))
 }
 
-fn into_response(reply: Reply) -> Response {
+fn into_response(api: &ApiService, principal: &Principal, reply: Reply) -> Response {
     match reply {
         Reply::Terminal(html) => response::terminal(html),
-        Reply::Download(text) => response::download(text),
+        Reply::Download(text) => api.until_revoked(response::download(text), principal),
         Reply::Html(status, html) => response::html(
             StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
             html,

@@ -58,7 +58,12 @@ pub(super) fn terminal(page: String) -> Response {
 }
 
 pub(super) fn download(text: String) -> Response {
-    let mut response = with_body(StatusCode::OK, "text/plain; charset=utf-8", text.into());
+    let mut response = with_body(StatusCode::OK, "text/plain; charset=utf-8", Bytes::new());
+    // The length tells the browser if the download is cut off.
+    response
+        .headers_mut()
+        .insert(header::CONTENT_LENGTH, text.len().into());
+    *response.body_mut() = ResponseBody::Pieces(text.into());
     response.headers_mut().insert(
         header::CONTENT_DISPOSITION,
         HeaderValue::from_static("attachment"),

@@ -49,7 +49,7 @@ async fn revoke(api: &ApiService, session: &Session) -> Result<(), ApiError> {
         input: json!({"token": {"text": session.text}}),
         at: None,
     };
-    execute(api, session.principal.clone(), call)
+    execute(api, session.principal.clone(), call, None)
         .await
         .map(drop)
 }

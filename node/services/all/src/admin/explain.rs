@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::explain::{self, Chooser};
-use quorate_core::state::{Cluster, Rollout, Service, ServiceEvent, Task, Topic, WaitingTask};
+use quorate_core::state::{Cluster, Service, ServiceEvent, Task, Topic, WaitingTask};
 use quorate_core::{Explained, forecast};
 use quorate_responses::admin;
 use quorate_services_base::context::Context;
@@ -150,7 +150,7 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
         }
     };
     let primary = service.primary();
-    if primary.is_some_and(|one| one.rollout == Rollout::Failed) {
+    if primary.is_some_and(|one| one.has_given_up()) {
         notes.push("The service's deployment has failed and starts no more tasks.");
     }
     if next.is_some_and(|(why, _)| why.chooser == Chooser::Daemon) {

@@ -162,6 +162,7 @@ const OPERATIONS: &[Operation] = &[
     row("ExposeService", "service/{cluster}/{service}", Write(crate::ingress::operations::expose, typed::respond)).since(StateVersion::PROJECTS).serialized(),
     row("DescribeServiceRoute", "service/{cluster}/{service}", handler!(read, crate::ingress::operations::describe)).point_in_time(),
     row("DescribeSchedules", "*", Read(schedules::describe)).point_in_time(),
+    row("CreateTaskSchedule", "cluster/{cluster}", Write(crate::task_schedules::create, typed::respond)).since(StateVersion::SAFE_DEFAULTS),
     row("RunSchedule", "*", handler!(write, schedules::run)).since(StateVersion::AUTOMATION),
     row("StartInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::start)).since(StateVersion::FLEET),
     row("ResumeInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::resume)).since(StateVersion::FLEET),

@@ -74,6 +74,11 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         "LaunchService" | "ExposeService" | "DescribeServiceRoute" => {
             needs = crate::ingress::operations::needs(cx, operation.name, needs.swap_remove(0));
         }
+        // The handler authorizes the calls of Scheduler and IAM that it makes.
+        "CreateTaskSchedule" => {
+            needs[0].is_allowed_by_default = true;
+            needs.push(on_cluster(cx, "ecs:DescribeClusters", &cluster()));
+        }
         "ListRepositorySummaries" => needs[0].is_allowed_by_default = true,
         "ListImageSummaries" => {
             needs = vec![quorate_services_images::ecr::access::need(

@@ -74,12 +74,13 @@ fn absent_images<'a>(cx: &Context<'a>) -> BTreeSet<&'a str> {
         .services()
         .filter(|it| it.status == ServiceStatus::Active);
     for revision in services.filter_map(|it| state.revision(it.primary()?.id)) {
+        let digests = state.image_digests_of_revision(revision);
         for container in state
             .definition(&revision.spec.definition)
             .into_iter()
             .flat_map(|it| &it.spec.containers)
         {
-            let pinned = revision.image_digests.get(&container.name);
+            let pinned = digests.get(&container.name);
             if let Some(name) = ImageName::in_registry(state, cx.arn_scope, &container.image)
                 && rows::image(
                     state,

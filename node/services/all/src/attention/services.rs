@@ -5,6 +5,7 @@ use quorate_core::state::{
     Deployment, DesiredStatus, Health, Pause, PauseStatus, Rollout, Service, ServiceStatus, Task,
     TaskStatus, Topic,
 };
+use quorate_resources::profile::NEWER_DATA_ADVICE;
 use quorate_services_base::context::Context;
 
 use super::{Condition, Item, Kind, Severity, span};
@@ -133,6 +134,20 @@ fn pull_failure(cx: &Context<'_>, service: &Service) -> Option<Condition> {
     Some(Condition::problem("Failing", why))
 }
 
+/// When each task that has recently failed began and ended, in the order of their ends.
+fn recent_run_times(
+    cx: &Context<'_>,
+    service: &Service,
+    deployment: &Deployment,
+) -> Vec<(quorate_core::Millis, quorate_core::Millis)> {
+    let failed = cx.state.failed_tasks_of(&service.key, deployment.id);
+    let all = failed.filter_map(|task| task.started_at.zip(task.stopping_at));
+    let mut recent =
+        Vec::from_iter(all.filter(|(_, ended)| cx.now.since_ms(*ended) < CRASH_WINDOW_MS));
+    recent.sort_unstable_by_key(|(_, ended)| *ended);
+    recent
+}
+
 /// A failed deployment, or tasks that keep failing.
 fn failure(
     cx: &Context<'_>,
@@ -152,8 +167,16 @@ fn failure(
             format!("{what}{}", cause.unwrap_or_default()),
         ))
     };
+    if let Some(exit) = deployment.final_exit.filter(|_| desired > 0) {
+        let next = "Run `quorate restart` or `quorate up` to start it again.";
+        return Some(Condition::problem("Exited", format!("The {exit}. {next}")));
+    }
     if deployment.rollout == Rollout::Failed {
-        return with_cause("Deployment failed", &deployment.rollout_reason);
+        let advice = service.has_newer_data.then_some(NEWER_DATA_ADVICE);
+        return with_cause(
+            "Deployment failed",
+            advice.unwrap_or(&deployment.rollout_reason),
+        );
     }
 
     let is_short = || {
@@ -183,17 +206,7 @@ fn failure(
         return None;
     }
     // Look for tasks that failed after running longer than `healthy-after`. `failed_in_row` does not count them.
-    let is_recent = |task: &&Task| {
-        task.stopping_at
-            .is_some_and(|at| cx.now.since_ms(at) < CRASH_WINDOW_MS)
-    };
-    let failed = cx
-        .state
-        .failed_tasks_of(key, deployment.id)
-        .filter(is_recent);
-    let mut run_times =
-        Vec::from_iter(failed.filter_map(|task| task.started_at.zip(task.stopping_at)));
-    run_times.sort_unstable_by_key(|(_, ended)| *ended);
+    let run_times = recent_run_times(cx, service, deployment);
     let count = run_times.len() as u64;
     if count < CRASHES_MIN.max(desired + 1) {
         return None;

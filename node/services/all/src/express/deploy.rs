@@ -7,6 +7,7 @@ use quorate_core::ids::{DeploymentId, ServiceKey};
 use quorate_core::state::{Service, TaskDefinition};
 use quorate_resources::elbv2::URL_TAG;
 use quorate_responses::ecs;
+use quorate_responses::project::Proxying;
 use quorate_services_base::access::values_at;
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::records::{Changes, Record};
@@ -231,6 +232,11 @@ impl Deployer<'_, '_> {
             "elasticloadbalancing:ModifyTargetGroup",
             json!({"TargetGroupArn": changed, "HealthCheckPath": path, "Matcher": matcher}),
         )?;
+        if definition.features().profile.is_some() {
+            for group in &self.row.ingress.groups {
+                crate::ingress::set_proxying(&mut self.steps, group, &Proxying::default())?;
+            }
+        }
         Ok((target, changed))
     }
 

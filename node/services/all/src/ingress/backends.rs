@@ -4,19 +4,26 @@ use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::ids::ServiceKey;
 use quorate_resources::ec2::{DEFAULT_GROUP, Peer, SecurityGroup, SecurityGroupRule, Vpc};
-use quorate_resources::elbv2::{TargetGroup, TargetType};
+use quorate_resources::elbv2::{
+    IDLE_TIMEOUT_ATTRIBUTE, IMPLICIT_MATCHER, REVERSE_PROXY_ATTRIBUTE, TRUSTED_PROXIES_ATTRIBUTE,
+    TargetGroup, TargetType,
+};
+use quorate_responses::project::Proxying;
 use quorate_responses::{ec2, elbv2};
 use quorate_services_base::ownership;
 use quorate_services_base::records::Record;
 use serde_json::{Value, json};
 
 use super::listeners::{self, Balancer};
-use super::{Address, Route, claims, in_use, shared, unique_name};
+use super::{Address, Route, by_arn, claims, in_use, shared, unique_name};
 use crate::express::network::default_subnets;
 use crate::steps::Steps;
 
 /// The name of the shared balancer's security group.
 const BALANCER_GROUP: &str = "quorate-load-balancer";
+
+const HEALTH_INTERVAL_S: u32 = 10;
+const HEALTH_RETRIES: u32 = 3;
 
 type Group = Record<SecurityGroup>;
 
@@ -52,9 +59,71 @@ pub(crate) fn expose(
 pub(crate) fn group_settings(is_awsvpc: bool, port: u16, path: &str, is_lenient: bool) -> Value {
     json!({
         "Protocol": "HTTP", "Port": port, "TargetType": target_type(is_awsvpc),
-        "HealthCheckPath": path, "Matcher": {"HttpCode": if is_lenient { "200-499" } else { "200-399" }},
-        "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
+        "HealthCheckPath": path, "Matcher": {"HttpCode": if is_lenient { IMPLICIT_MATCHER } else { "200-399" }},
+        "HealthCheckIntervalSeconds": HEALTH_INTERVAL_S, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": HEALTH_RETRIES,
     })
+}
+
+/// Makes the balancer forward to a target group as Traefik would, with these settings.
+pub(crate) fn set_proxying(
+    steps: &mut Steps<'_>,
+    arn: &str,
+    settings: &Proxying,
+) -> Result<(), Exception> {
+    let Some(group) = by_arn::<TargetGroup>(&steps.state, arn)
+        .map(|it| it.data)
+        .filter(|_| steps.state.is_migrated())
+    else {
+        return Ok(());
+    };
+    // A check must end before the next one begins. By default it may take that long, because a front page can be slow.
+    let interval_s = settings.health_interval_s.unwrap_or_else(|| {
+        HEALTH_INTERVAL_S.max(settings.health_timeout_s.unwrap_or(0).saturating_add(1))
+    });
+    let timeout_s = settings
+        .health_timeout_s
+        .unwrap_or(interval_s.min(HEALTH_INTERVAL_S).saturating_sub(1));
+    let retries = settings.health_retries.unwrap_or(HEALTH_RETRIES);
+    if (
+        group.health_check_interval_seconds,
+        group.health_check_timeout_seconds,
+        group.unhealthy_threshold_count,
+    ) != (interval_s.into(), timeout_s.into(), retries)
+    {
+        let body = json!({"TargetGroupArn": arn, "HealthCheckIntervalSeconds": interval_s, "HealthCheckTimeoutSeconds": timeout_s, "UnhealthyThresholdCount": retries});
+        steps.write("elasticloadbalancing:ModifyTargetGroup", body)?;
+    }
+    let attributes = [
+        (REVERSE_PROXY_ATTRIBUTE, "true".to_owned()),
+        (
+            TRUSTED_PROXIES_ATTRIBUTE,
+            settings.trusted_proxies.join(","),
+        ),
+        (
+            IDLE_TIMEOUT_ATTRIBUTE,
+            settings.timeout_s.unwrap_or(0).to_string(),
+        ),
+    ];
+    set_attributes(steps, &group, &attributes).map(drop)
+}
+
+/// Sets the attributes of a target group that have other values, and returns whether there were any.
+pub(crate) fn set_attributes(
+    steps: &mut Steps<'_>,
+    group: &TargetGroup,
+    attributes: &[(&str, String)],
+) -> Result<bool, Exception> {
+    let changed = attributes
+        .iter()
+        .filter(|(name, value)| group.attributes.text(name) != value);
+    let changed = Vec::from_iter(changed.map(|(name, value)| json!({"Key": name, "Value": value})));
+    if changed.is_empty() {
+        return Ok(false);
+    }
+    let body = json!({"TargetGroupArn": group.target_group_arn, "Attributes": changed});
+    steps
+        .write("elasticloadbalancing:ModifyTargetGroupAttributes", body)
+        .map(|()| true)
 }
 
 fn target_type(is_awsvpc: bool) -> TargetType {

@@ -25,7 +25,9 @@ use quorate_services_base::request::error;
 
 pub(crate) use self::address::{Address, label, unique_name};
 pub(crate) use self::backends::balancer_group;
-pub(crate) use self::backends::{Backend, expose, group_settings, groups_named_for};
+pub(crate) use self::backends::{
+    Backend, expose, group_settings, groups_named_for, set_attributes, set_proxying,
+};
 pub(crate) use self::claims::{HostName, check_new_port};
 pub(crate) use self::listeners::{balancer, listen};
 pub(crate) use self::routes::{Route, release, remove_route, urls_of};

@@ -165,6 +165,9 @@ pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
     let group = backend.expose(&mut steps, &address, &attached)?;
     let deploys = !attached.contains(&&*group);
     if deploys {
+        if definition.features().profile.is_some() {
+            super::set_proxying(&mut steps, &group, &Default::default())?;
+        }
         let mut all = Vec::from_iter(described.load_balancers.iter().map(|it| it.json.clone()));
         all.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
         steps.write(
@@ -188,6 +191,7 @@ pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
 pub(crate) struct RouteRequest {
     cluster: Option<String>,
     service: String,
+    #[serde(default)]
     url: String,
 }
 
@@ -197,6 +201,24 @@ pub(crate) fn describe(
     request: RouteRequest,
 ) -> Result<admin::ServiceRoute, Exception> {
     let service = active(cx, request.cluster.as_deref(), &request.service)?;
+    if request.url.is_empty() {
+        let revision = service.primary().and_then(|it| cx.state.revision(it.id));
+        let mut urls = Vec::from_iter(
+            revision
+                .iter()
+                .flat_map(|it| &it.spec.balancing.targets)
+                .flat_map(|it| urls_of(cx.state, &it.group)),
+        );
+        urls.extend(
+            Express::of(cx.state, service)
+                .map(|it| it.data.ingress.url)
+                .filter(|it| !urls.contains(it)),
+        );
+        return Ok(admin::ServiceRoute {
+            urls,
+            ..Default::default()
+        });
+    }
     let unknown = || {
         Exception::invalid_parameter(format!(
             "{:.300} does not lead to the service {}. Its deployment may have been rolled back.",

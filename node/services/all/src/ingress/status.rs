@@ -131,6 +131,7 @@ pub(super) fn describe(
     let blocked = listen_problem(cx, name, &[address.port]).filter(|it| it.1);
     let pending = pending_certificate(cx.state, balancer, &address);
     Ok(admin::ServiceRoute {
+        urls: Vec::new(),
         addresses: balancer
             .data
             .floating_address

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use quorate_aws::exception::Exception;
 use quorate_core::Command;
 use quorate_core::ids::{DefinitionId, Family};
-use quorate_core::state::{DefinitionStatus, TaskDefinition};
+use quorate_core::state::{DefinitionStatus, Task, TaskDefinition};
 use quorate_resources::extensions::SEED_LABEL;
 use quorate_responses::project::{Directory, PROJECT_TAG, Service};
 use quorate_services_base::context::{Context, Intent};
@@ -18,21 +18,21 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::directories::digest;
-use super::merge::{self, Members, Path, members};
+use super::merge::{self, Members, Path, Values, members};
 use super::mounts::sticky_volumes;
 use super::pass::{Flow, Pass};
-use super::{invalid, tag};
+use super::{images, invalid, tag};
 use crate::steps::parse;
 
 /// The CLIs of earlier releases deploy a service again unless this tag of its newest revision matches their file.
-const HASH_TAG: &str = "quorate:compose-hash";
+pub(super) const HASH_TAG: &str = "quorate:compose-hash";
 
 pub(super) fn document(definition: &TaskDefinition) -> Value {
     definition.document.object().into()
 }
 
 /// The definition as RegisterTaskDefinition would store it.
-fn normalized(cx: &Context<'_>, definition: &Value) -> Result<Value, Exception> {
+pub(super) fn normalized(cx: &Context<'_>, definition: &Value) -> Result<Value, Exception> {
     match definitions::register(cx, parse("ecs:RegisterTaskDefinition", definition)?.1)? {
         Intent::Change(Command::RegisterDefinition { document, .. }) => {
             Ok(document.object().into())
@@ -123,6 +123,29 @@ impl<'a> Pass<'a> {
         hex::encode(Sha256::digest(definition.to_string()))
     }
 
+    /// The host name that a service with data had before host names were lasting. Its data may be in a directory of that name.
+    fn former_host_name(&self, service: &Service) -> Option<String> {
+        let state = self.steps.cx.state;
+        let running = self.current_definition(service)?;
+        let mut containers = items(&service.definition["containerDefinitions"]).iter();
+        let is_renamed = running.features().profile.is_none()
+            && service.profile().is_some()
+            && running
+                .spec
+                .containers
+                .iter()
+                .all(|it| it.hostname.is_empty())
+            && containers.all(|it| it["hostname"].is_null());
+        if !is_renamed || running.spec.sticky_volumes.is_empty() || service.is_stateful() {
+            return None;
+        }
+        let tasks = state.live_tasks_of(&self.existing(service)?.key);
+        let address = tasks
+            .filter(|it| it.started_at.is_some())
+            .find_map(Task::address)?;
+        Some(format!("ip-{}", address.to_string().replace('.', "-")))
+    }
+
     pub(super) fn wanted(&self, service: &Service) -> Result<Wanted, Exception> {
         let cx = self.steps.cx;
         let running = self
@@ -135,6 +158,9 @@ impl<'a> Pass<'a> {
             normalized(cx, &definition)
         };
         let mut definition = of_file(service)?;
+        if let Some(name) = self.former_host_name(service) {
+            definition["containerDefinitions"][0]["hostname"] = name.into();
+        }
         let mut earlier = Vec::from_iter(
             self.earlier(&service.family)
                 .into_iter()
@@ -157,14 +183,9 @@ impl<'a> Pass<'a> {
         };
         for target in self.foreign_targets(service) {
             let port = format!("{}/tcp", target["containerPort"]);
-            let path = [
-                "containerDefinitions",
-                text(&target["containerName"]),
-                "portMappings",
-                &port,
-            ]
-            .map(str::to_owned)
-            .to_vec();
+            let container = text(&target["containerName"]);
+            let path = ["containerDefinitions", container, "portMappings", &port];
+            let path = path.map(str::to_owned).to_vec();
             merge::copy(&running, &mut definition, &path);
             kept.retain(|it| *it != path);
         }
@@ -180,7 +201,9 @@ impl<'a> Pass<'a> {
         }
         let differs = |other: &Members, path: &Path| other.get(path) != now.get(path);
         let has_drifted = |path: &&Path| {
-            path[0] != "volumes" && earlier.iter().chain([&next]).all(|it| differs(it, path))
+            path[0] != "volumes"
+                && !merge::is_pin(path)
+                && earlier.iter().chain([&next]).all(|it| differs(it, path))
         };
         let overwritten = next
             .keys()
@@ -246,11 +269,11 @@ impl<'a> Pass<'a> {
         }));
         self.record_mounts(&definition);
         let content = members(&definition);
-        let details = merge::differences(&members(&running), &content);
+        let is_unchanged = members(&running) == content;
         let current = self
             .current_definition(service)
             .filter(|it| it.status == DefinitionStatus::Active || !service.is_job());
-        if let Some(current) = current.filter(|_| details.is_empty()) {
+        if let Some(current) = current.filter(|_| is_unchanged) {
             return Ok(current.id.clone());
         }
         let family = family(service)?;
@@ -262,6 +285,12 @@ impl<'a> Pass<'a> {
         }) {
             return Ok(found.id.clone());
         }
+        let mut details = merge::differences(&members(&running), &content, Values::Hidden);
+        details.extend(images::differences(
+            &self.steps.state,
+            &running,
+            &definition,
+        ));
         let listed = self.list(
             if newest.is_some() { "update" } else { "create" },
             "task definition",

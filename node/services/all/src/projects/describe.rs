@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::ids::ClusterName;
+use quorate_core::table::Row;
 use quorate_resources::elbv2::SHARED_BALANCER;
 use quorate_responses::project::{
     self as shown, Endpoint, ProjectList, Query, Service, ServiceState, Specification, Stage,
-    Status,
 };
 use quorate_services_base::access::{check, on_cluster};
-use quorate_services_base::condition::{Condition, span};
 use quorate_services_base::context::Context;
 use quorate_services_base::json::text;
 use quorate_services_base::records::Record;
@@ -19,11 +18,8 @@ use quorate_services_ecs::ecs::clusters;
 
 use super::progress::{self, Progress};
 use super::row::{Attachments, Project};
-use super::{domains, mounts, network, ports};
+use super::{domains, health, mounts, network, ports, versions};
 use crate::ingress;
-
-/// A version that takes longer than this is reported by `quorate status`.
-const SLOW_MS: u64 = 1_800_000;
 
 pub(super) fn may_see(cx: &Context<'_>, cluster: &ClusterName) -> bool {
     let cx = cx.for_authorization();
@@ -52,17 +48,25 @@ pub(crate) fn describe(cx: &Context<'_>, query: Query) -> Result<ProjectList, Ex
             && may_see(cx, &it.data.cluster)
     });
     Ok(ProjectList {
-        projects: visible.map(|it| show(cx, it)).collect(),
+        projects: visible.map(|it| show(cx, it, query.with_details)).collect(),
     })
 }
 
-fn show(cx: &Context<'_>, record: Record<Project>) -> shown::Project {
-    let newest = record
-        .data
-        .versions
-        .first()
-        .and_then(|it| record.part(cx.state, &it.number.to_string()));
-    let specification: Specification = newest.unwrap_or_default();
+pub(super) fn newest(state: &State, project: &Project) -> Specification {
+    let row = project.versions.first().and_then(|it| {
+        state
+            .table()
+            .get(&project.key().part(&it.number.to_string()))
+    });
+    row.and_then(Row::read).unwrap_or_default()
+}
+
+fn show(cx: &Context<'_>, mut record: Record<Project>, with_details: bool) -> shown::Project {
+    let specification = newest(cx.state, &record.data);
+    if with_details {
+        let history = super::row::history(cx.state, &record);
+        versions::add_details(cx.state, &history, &mut record.data.versions);
+    }
     let in_file = volumes_in_file(cx.state, &record);
     let mut project = record.data;
     if project.versions.is_empty() {
@@ -99,10 +103,15 @@ fn show(cx: &Context<'_>, record: Record<Project>) -> shown::Project {
         .services
         .iter()
         .map(|it| service(cx, &project, it, true));
+    let services =
+        Vec::from_iter(listed.chain(unlisted.iter().map(|it| service(cx, &project, it, false))));
     shown::Project {
-        services: listed
-            .chain(unlisted.iter().map(|it| service(cx, &project, it, false)))
-            .collect(),
+        health: health::of(
+            &project,
+            &services,
+            port_problem.as_ref().is_some_and(|it| it.1),
+        ),
+        services,
         volumes: volumes(cx.state, &project, &in_file),
         endpoints: endpoints(cx.state, &project, &specification),
         warnings: warnings(cx.state, &project),
@@ -158,6 +167,10 @@ fn shown_progress(
         _ if project.completed_jobs.contains_key(&service.family) => {
             Progress::new(Stage::Stable, "")
         }
+        _ if is_listed && project.work.members.contains_key(&service.name) => Progress::new(
+            Stage::Failed,
+            format!("the service {} was deleted", service.family),
+        ),
         _ => Progress::new(Stage::Pending, "it is not deployed"),
     };
     let is_down = project
@@ -174,7 +187,7 @@ fn shown_progress(
 }
 
 /// `is_listed` says whether the newest specification has the service.
-fn service(
+pub(super) fn service(
     cx: &Context<'_>,
     project: &Project,
     service: &Service,
@@ -224,6 +237,7 @@ fn service(
         desired_count: found.map_or(0, |it| it.spec.desired_count),
         running_count: found.map_or(0, |it| cx.state.task_counts_of(&it.key).0 as u64),
         stage: progress.stage,
+        drift: health::drift(cx, project, service),
         detail: progress.detail,
         task: progress.task.map(|it| it.to_string()),
     }
@@ -313,32 +327,4 @@ fn warnings(state: &State, project: &Project) -> Vec<String> {
         ))
     });
     of_certificates.collect()
-}
-
-/// What `quorate status` reports about a project. The person who submitted its newest version may not have waited for the result.
-pub(crate) fn problem(cx: &Context<'_>, project: &Project) -> Option<Condition> {
-    let version = project.versions.first()?;
-    let age_ms = ((cx.now.as_epoch_seconds() - version.submitted_at) * 1000.0) as u64;
-    let shown::Version { number, reason, .. } = version;
-    match version.status {
-        Status::Failed => Some(Condition::warning(
-            "FAILED",
-            format!(
-                "Version {number} was not applied: {}. Run `quorate up` again, or `quorate rollback -p {}`.",
-                reason
-                    .trim_end_matches('.')
-                    .trim_end_matches(". Run the command again"),
-                project.written_name
-            ),
-        )),
-        Status::Applying if age_ms > SLOW_MS => Some(Condition::warning(
-            "APPLYING",
-            format!(
-                "Version {number} is not applied after {}. See `quorate ps -p {}`.",
-                span(age_ms),
-                project.written_name
-            ),
-        )),
-        _ => None,
-    }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::State;
 use quorate_core::ids::ServiceKey;
 use quorate_core::state;
+use quorate_resources::elbv2::{IMPLICIT_MATCHER, TargetGroup};
 use quorate_responses::project::Service;
 use serde_json::json;
 
@@ -171,6 +172,7 @@ impl Pass<'_> {
                         .targets
                         .push((group.clone(), domain.container_port));
                 }
+                self.configure_group(service, domain.container_port, &group)?;
                 if before.table().revision() != self.steps.state.table().revision() {
                     let existed = ingress::urls_of(&before, &group).contains(&domain.url);
                     let label = format!(
@@ -192,6 +194,41 @@ impl Pass<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Applies the settings of the domains that lead to a container port.
+    fn configure_group(&mut self, service: &Service, port: u16, group: &str) -> Flow {
+        if service.profile().is_none() {
+            return Ok(());
+        }
+        let domains = |of: &Service| {
+            Vec::from_iter(
+                of.domains
+                    .iter()
+                    .filter(|it| it.container_port == port)
+                    .cloned(),
+            )
+        };
+        let has_path = |of: &Service| domains(of).iter().any(|it| it.health_path.is_some());
+        let is_implicit = ingress::by_arn::<TargetGroup>(&self.steps.state, group)
+            .is_some_and(|it| it.data.has_implicit_check());
+        if !is_implicit
+            && !has_path(service)
+            && self.earlier(&service.family).into_iter().any(has_path)
+        {
+            let body = json!({"TargetGroupArn": group, "HealthCheckPath": "/", "Matcher": {"HttpCode": IMPLICIT_MATCHER}});
+            self.steps
+                .write("elasticloadbalancing:ModifyTargetGroup", body)?;
+        }
+        let settings = domains(service)
+            .into_iter()
+            .map(|it| it.proxying)
+            .find(|it| !it.is_default());
+        Ok(ingress::set_proxying(
+            &mut self.steps,
+            group,
+            &settings.unwrap_or_default(),
+        )?)
     }
 
     /// Whether the target group has lost its last domain.

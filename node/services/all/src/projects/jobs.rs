@@ -2,6 +2,7 @@
 //! task, once for each change of its task definition.
 
 use quorate_aws::exception::Kind;
+use quorate_core::State;
 use quorate_core::ids::{ClusterName, DefinitionId, TaskId};
 use quorate_core::state::{DefinitionStatus, StopCode, Task, TaskDefinition};
 use quorate_responses::project::{Action, PROJECT_TAG, Service, Stage};
@@ -23,6 +24,16 @@ pub(super) fn has_succeeded(task: &Task) -> bool {
             .containers
             .first()
             .is_some_and(|it| it.exit_code == Some(0))
+}
+
+impl Member {
+    /// Whether the member is a job whose task has exited with a failure, and whose restart policy allows another task.
+    pub(super) fn may_restart_job(&self, state: &State, service: &Service) -> bool {
+        let task = self.task.and_then(|id| state.task(&id));
+        self.outcome.is_none()
+            && task.is_some_and(|it| it.stop_code == Some(StopCode::EssentialContainerExited))
+            && self.restarts.unwrap_or(0) < service.restarts_max().unwrap_or(0)
+    }
 }
 
 impl<'a> Pass<'a> {
@@ -170,14 +181,11 @@ impl<'a> Pass<'a> {
 
     pub(super) fn run_job(&mut self, service: &Service, is_forced: bool) -> Flow<Member> {
         let cx = self.steps.cx;
-        let began_at = self
-            .project
-            .work
-            .members
-            .get(&service.name)
-            .map_or(cx.now, |it| it.began_at);
+        let earlier = self.project.work.members.get(&service.name);
+        let began_at = earlier.map_or(cx.now, |it| it.began_at);
         let waiting = Member {
             began_at,
+            restarts: earlier.and_then(|it| it.restarts),
             ..Member::default()
         };
         let ended = |outcome| Member {

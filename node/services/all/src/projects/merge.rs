@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_resources::profile::{self, PIN_LABEL};
 use serde_json::Value;
 
 const CONTAINERS: &str = "containerDefinitions";
@@ -130,9 +131,30 @@ pub(super) fn foreign(running: &Members, earlier: &[Members], wanted: &Members) 
         |path: &Path| wanted.contains_key(path) || earlier.iter().any(|it| it.contains_key(path));
     running
         .keys()
-        .filter(|path| !is_of_file(path) && !is_of_removed_container(path))
+        .filter(|path| {
+            !is_of_file(path)
+                && !is_label(path, profile::LABEL)
+                && !is_pin(path)
+                && !is_of_removed_container(path)
+        })
         .cloned()
         .collect()
+}
+
+fn is_label(path: &[String], name: &str) -> bool {
+    matches!(path, [_, _, list, key] if list == "dockerLabels" && key == name)
+}
+
+/// Whether the member is the label of an image pin, which the cluster sets.
+pub(super) fn is_pin(path: &[String]) -> bool {
+    is_label(path, PIN_LABEL)
+}
+
+/// Whether a description has the values that may be confidential. A plan ends up in the logs of pipelines, so it hides them.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Values {
+    Hidden,
+    Shown,
 }
 
 /// The name of a member in messages, such as `web.environment.PORT`.
@@ -141,12 +163,13 @@ pub(super) fn name(path: &[String]) -> String {
 }
 
 /// A short form of a member's value, unless the value may be confidential.
-fn shown(path: &[String], value: &Value) -> Option<String> {
+fn shown(path: &[String], value: &Value, values: Values) -> Option<String> {
     if path
         .get(2)
         .is_some_and(|it| CONFIDENTIAL.contains(&it.as_str()))
     {
-        return None;
+        return (values == Values::Shown)
+            .then(|| format!("{:.200}", value.get("value").unwrap_or(value).to_string()));
     }
     match value {
         Value::String(text) => Some(format!("{text:.200}")),
@@ -162,22 +185,31 @@ fn shown(path: &[String], value: &Value) -> Option<String> {
     }
 }
 
-/// Describes each member that differs.
-pub(super) fn differences(before: &Members, after: &Members) -> Vec<String> {
+/// Describes each member that differs, except for the labels of image pins.
+pub(super) fn differences(before: &Members, after: &Members, values: Values) -> Vec<String> {
     let paths = BTreeSet::from_iter(before.keys().chain(after.keys()));
     let describe = |path: &Path| {
-        let change = match [before, after].map(|it| it.get(path).map(|value| shown(path, value))) {
-            [Some(Some(old)), Some(Some(new))] => format!("{old} -> {new}"),
-            [None, Some(Some(new))] => format!("set to {new}"),
-            [None, _] => "added".to_owned(),
-            [_, None] => "removed".to_owned(),
-            _ => "changed".to_owned(),
-        };
+        if is_label(path, profile::LABEL) {
+            let change = if before.contains_key(path) {
+                "the limit on restarts, or the host paths that decide its machine, have changed"
+            } else {
+                "from now on, restarts, host names and health checks work as under Docker Compose"
+            };
+            return format!("{}: {change}", path[1]);
+        }
+        let change =
+            match [before, after].map(|it| it.get(path).map(|value| shown(path, value, values))) {
+                [Some(Some(old)), Some(Some(new))] => format!("{old} -> {new}"),
+                [None, Some(Some(new))] => format!("set to {new}"),
+                [None, _] => "added".to_owned(),
+                [_, None] => "removed".to_owned(),
+                _ => "changed".to_owned(),
+            };
         format!("{}: {change}", name(path))
     };
     paths
         .into_iter()
-        .filter(|path| before.get(*path) != after.get(*path))
+        .filter(|path| before.get(*path) != after.get(*path) && !is_pin(path))
         .map(describe)
         .collect()
 }
@@ -208,6 +240,9 @@ mod tests {
             "web.environment.OLD: removed",
             "web.image: web:2 -> web:3",
         ];
-        assert_eq!(differences(&members(&running), &members(&wanted)), expected);
+        assert_eq!(
+            differences(&members(&running), &members(&wanted), Values::Hidden),
+            expected
+        );
     }
 }

@@ -160,7 +160,7 @@ impl<'a> Pass<'a> {
         for service in self.selected() {
             self.deploy(service)?;
         }
-        Ok(())
+        self.ensure_schedules()
     }
 
     fn advance(&mut self) -> Flow {
@@ -180,6 +180,8 @@ impl<'a> Pass<'a> {
             Phase::Deploy => self.deploy_in_order().map(|()| Phase::Clean)?,
             Phase::Clean => {
                 self.confirm_refills()?;
+                self.ensure_schedules()?;
+                self.prune_pins()?;
                 self.clean()?;
                 self.project.versions[0].status = Status::Applied;
                 self.project.applied.insert(self.project.versions[0].number);
@@ -191,10 +193,16 @@ impl<'a> Pass<'a> {
 
     fn prepare(&mut self) -> Flow {
         self.claim_uploads()?;
+        self.remove_old_schedules()?;
+        if self.steps.state.is_migrated() {
+            self.ask_for_paths()?;
+        }
         if self.is_removal() {
             return self.claim_network();
         }
         self.await_running_jobs()?;
+        self.await_paths()?;
+        self.ensure_pins()?;
         self.claim_network()?;
         let network = self.ensure_network()?;
         self.ensure_names(&network)?;
@@ -213,6 +221,13 @@ impl<'a> Pass<'a> {
             let Some(member) = self.project.work.members.get_mut(&service.name) else {
                 continue;
             };
+            if progress.stage == Stage::Failed
+                && member.may_restart_job(self.steps.cx.state, service)
+            {
+                member.restarts = Some(member.restarts.unwrap_or(0) + 1);
+                member.task = None;
+                return Err(Stop::Commit);
+            }
             if matches!(progress.stage, Stage::Failed | Stage::Stable) {
                 member.outcome = Some(progress.clone());
             }
@@ -226,8 +241,15 @@ impl<'a> Pass<'a> {
                 return Err(Stop::Commit);
             }
         }
+        // A scheduled run must not use the new version before the services do.
+        let comes_last = |it: &Service| it.is_scheduled_only() && it.awaited.is_none();
+        let members = &self.project.work.members;
+        let others_have_ended = selected.iter().all(|it| {
+            comes_last(it) || members.get(&it.name).is_some_and(|it| it.outcome.is_some())
+        });
         for service in &selected {
             if self.stage(service) == Stage::Waiting
+                && (others_have_ended || !comes_last(service))
                 && service.depends_on.iter().all(|it| self.is_met(it))
             {
                 self.deploy(service)?;

@@ -2,7 +2,8 @@
 
 use quorate_core::State;
 use quorate_resources::elbv2::{
-    ADDRESS_TAG, Listener, LoadBalancer, SHARED_BALANCER, TargetGroup, forwarded,
+    ADDRESS_TAG, CLIENT_ADDRESS_ATTRIBUTE, CLIENT_ADDRESS_CAPABILITY, IDLE_TIMEOUT_ATTRIBUTE,
+    Listener, LoadBalancer, SHARED_BALANCER, TargetGroup, forwarded,
 };
 use quorate_responses::project::{ADDRESS_IN_USE, Endpoint, Port, Service, Specification};
 use quorate_services_base::records::Record;
@@ -180,6 +181,7 @@ impl Pass<'_> {
                     "/TargetGroups/0/TargetGroupArn",
                 )?
             };
+            let is_reconfigured = self.configure_port_group(service, &group)?;
             let is_served = |it: &Listener| {
                 it.bind_address == port.address
                     && forwarded(&it.default_actions)
@@ -203,6 +205,10 @@ impl Pass<'_> {
                     &label,
                 );
                 self.create_listener(&balancer, port, &group, &replaced)?;
+            } else if is_reconfigured {
+                let detail = "from now on, the application sees each client's address, and quiet connections stay open";
+                self.list("update", "port", &port.published.to_string())
+                    .push(detail.to_owned());
             }
             self.project
                 .attachments
@@ -212,6 +218,46 @@ impl Pass<'_> {
                 .push((group, port.target));
         }
         Ok(())
+    }
+
+    /// Makes a port behave as one that Docker has published. Returns whether that changed the target group.
+    fn configure_port_group(&mut self, service: &Service, arn: &str) -> Flow<bool> {
+        let state = self.steps.cx.state;
+        let Some(group) = ingress::by_arn::<TargetGroup>(&self.steps.state, arn)
+            .filter(|_| state.is_migrated() && service.profile().is_some())
+        else {
+            return Ok(false);
+        };
+        // An older agent would not take the connections that carry a client's address.
+        let mut machines = state
+            .instances()
+            .filter(|it| it.connected && it.enabled_network().is_some());
+        if let Some(old) =
+            machines.find(|it| !it.attributes.contains_key(CLIENT_ADDRESS_CAPABILITY))
+            && !group.data.attributes.is_on(CLIENT_ADDRESS_ATTRIBUTE)
+        {
+            let note = format!(
+                "{} does not see its clients' addresses yet. Upgrade the agent of {}, and run `quorate up` again.",
+                service.family, old.hostname
+            );
+            self.drift
+                .extend((!self.drift.contains(&note)).then_some(note));
+            return Ok(false);
+        }
+        let attributes = [
+            (CLIENT_ADDRESS_ATTRIBUTE, "true".to_owned()),
+            (IDLE_TIMEOUT_ATTRIBUTE, "0".to_owned()),
+            // The implicit check must not end the connections of an application that is merely slow to accept.
+            (
+                "target_health_state.unhealthy.connection_termination.enabled",
+                "false".to_owned(),
+            ),
+        ];
+        Ok(ingress::set_attributes(
+            &mut self.steps,
+            &group.data,
+            &attributes,
+        )?)
     }
 
     /// Creates a listener in the place of `replaced`, because the address of a listener cannot be changed.

@@ -5,6 +5,7 @@ use quorate_core::state::health::is_healthy;
 use quorate_core::state::{
     self, Deployment, Health, Rollout, ServiceStatus, StopCode, Task, TaskStatus,
 };
+use quorate_resources::profile::NEWER_DATA_ADVICE;
 use quorate_responses::project::{Service, Stage};
 use quorate_services_base::context::Context;
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,14 @@ impl Progress {
         }
     }
 
+    /// Adds how to go on, if the service is not rolled back because of its data.
+    fn with_advice(mut self, service: &state::Service) -> Self {
+        if service.has_newer_data {
+            self.detail = format!("{}. {NEWER_DATA_ADVICE}", self.detail.trim_end_matches('.'));
+        }
+        self
+    }
+
     /// A failure, followed by the reason for which `task` stopped.
     fn failed(what: &str, task: Option<&Task>) -> Self {
         let Some(task) = task else {
@@ -60,6 +69,9 @@ impl Progress {
 /// The progress of a service in the project's newest version.
 pub(super) fn of(cx: &Context<'_>, project: &Project, service: &Service) -> Progress {
     match project.work.members.get(&service.name) {
+        None if service.depends_on.is_empty() => {
+            Progress::new(Stage::Waiting, "its deployment has not begun")
+        }
         None => Progress::new(
             Stage::Waiting,
             "the services that it depends on are not ready yet",
@@ -168,28 +180,49 @@ fn failure(cx: &Context<'_>, service: &state::Service, member: &Member) -> Optio
             None,
         ));
     }
-    if primary.rollout == Rollout::Failed {
-        return Some(Progress::failed(
-            &format!("the deployment of {definition} failed"),
-            first,
-        ));
+    if let Some(failed) = given_up(cx, service, first) {
+        return Some(failed);
     }
     let failures = primary
         .failed_in_all
         .saturating_sub(member.earlier_failures);
-    let is_persistent = failures >= FAILURES_MAX && cx.now.since_ms(member.began_at) > PATIENCE_MS;
+    // The limit on restarts decides when such a service has failed.
+    let profile = &cx.state.definition(definition)?.features().profile;
+    let has_limit = profile.as_ref().is_some_and(|it| it.restarts_max.is_some());
+    let is_persistent =
+        !has_limit && failures >= FAILURES_MAX && cx.now.since_ms(member.began_at) > PATIENCE_MS;
     let cannot_start =
         failures > 0 && first.and_then(|it| it.stop_code) == Some(StopCode::TaskFailedToStart);
     let is_running = tasks(cx, service, primary.id).any(|it| it.last == TaskStatus::Running);
     let rolls_back =
         service.spec.breaker.rollback && service.completed.is_some_and(|it| it != primary.id);
-    let outlook = if rolls_back {
+    let outlook = if rolls_back && !service.has_newer_data {
         ", and will be rolled back if it keeps failing"
     } else {
         ""
     };
-    ((is_persistent || cannot_start) && !is_running)
-        .then(|| Progress::failed(&format!("{name} does not start{outlook}"), first))
+    ((is_persistent || cannot_start) && !is_running).then(|| {
+        Progress::failed(&format!("{name} does not start{outlook}"), first).with_advice(service)
+    })
+}
+
+/// Why the service starts no more tasks, if that is so. `failed` is a task of its newest deployment that has failed.
+fn given_up(cx: &Context<'_>, service: &state::Service, failed: Option<&Task>) -> Option<Progress> {
+    let primary = service.primary().filter(|it| it.has_given_up())?;
+    Some(match primary.final_exit {
+        Some(exit) => Progress {
+            task: Some(exit.task),
+            ..Progress::new(Stage::Failed, exit.to_string())
+        },
+        None => {
+            let task = failed.or_else(|| cx.state.last_failed_task(&service.key, primary.id));
+            Progress::failed(
+                &format!("the deployment of {} failed", primary.definition),
+                task,
+            )
+            .with_advice(service)
+        }
+    })
 }
 
 /// The progress of a service's newest deployment.
@@ -201,6 +234,9 @@ pub(super) fn of_service(
     let Some(primary) = service.primary() else {
         return Progress::default();
     };
+    if let Some(failed) = given_up(cx, service, None).filter(|_| service.spec.desired_count > 0) {
+        return failed;
+    }
     let running = Vec::from_iter(
         tasks(cx, service, primary.id)
             .filter(|it| it.last == TaskStatus::Running && !it.must_stop()),
@@ -236,7 +272,11 @@ pub(super) fn of_service(
     let has_passed = !running.is_empty() && running.iter().all(|it| it.health() == Health::Healthy);
     let detail = if running.iter().any(|it| it.health() == Health::Unhealthy) {
         "a task is running, but its health check fails".to_owned()
-    } else if let Some(problem) = running.iter().find_map(|it| unanswered_domain(project, it)) {
+    } else if let Some(problem) = running
+        .iter()
+        .filter(|it| !is_healthy(it, cx.now))
+        .find_map(|it| unanswered_domain(project, it))
+    {
         problem
     } else if running.iter().any(|it| !is_healthy(it, cx.now)) {
         why_not_healthy(&running).to_owned()
@@ -247,7 +287,9 @@ pub(super) fn of_service(
     } else if primary.rollout != Rollout::Completed {
         "the new tasks are running, but the deployment has not completed yet".to_owned()
     } else {
-        return Progress::new(Stage::Stable, "");
+        // A task that has stopped answering an implicit check keeps running, as under Docker.
+        let unanswered = running.iter().find_map(|it| unanswered_domain(project, it));
+        return Progress::new(Stage::Stable, unanswered.unwrap_or_default());
     };
     Progress::new(
         if has_passed {

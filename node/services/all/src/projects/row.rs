@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::{ClusterName, DefinitionId, DeploymentId, ServiceKey, TaskId};
-use quorate_core::state::{Service, ServiceStatus, TaskDefinition};
+use quorate_core::state::{ImagePin, Service, ServiceStatus, TaskDefinition};
+use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
 use quorate_responses::project::{
     Action, Origin, PROJECT_TAG, Specification, Status, Variable, Version,
@@ -49,6 +50,21 @@ pub struct Project {
     pub(super) completed_jobs: BTreeMap<String, DefinitionId>,
     /// The services that get a circuit breaker once they have a deployment to roll back to.
     pub(super) without_breaker: BTreeSet<String>,
+    /// The schedules that the project has created, each with the family of its service.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) schedules: BTreeMap<String, String>,
+}
+
+/// A part of a project's row.
+#[derive(Deserialize)]
+#[serde(untagged)]
+#[expect(
+    dead_code,
+    reason = "it is parsed only to check that a part is readable"
+)]
+pub(crate) enum Part {
+    Version(Specification),
+    Pin(ImagePin),
 }
 
 impl Resource for Project {
@@ -102,6 +118,9 @@ pub(super) struct Member {
     pub(super) task: Option<TaskId>,
     /// How many tasks of the deployment had failed at `began_at`.
     pub(super) earlier_failures: u64,
+    /// How often a job that failed has been started again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) restarts: Option<u32>,
     /// Whether new tasks were started.
     pub(super) is_changed: bool,
     /// Set once the member is stable or has failed.
@@ -188,7 +207,12 @@ impl Project {
             retired_groups: BTreeSet::new(),
             completed_jobs: BTreeMap::new(),
             without_breaker: BTreeSet::new(),
+            schedules: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn key(&self) -> RowKey {
+        RowKey::new(Self::KIND, &self.name)
     }
 
     /// Whether the controller has work to do for the newest version.

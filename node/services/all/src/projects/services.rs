@@ -2,8 +2,8 @@
 
 use quorate_core::Rejection;
 use quorate_core::documents::Scheduling;
-use quorate_core::state::{self, Rollout, ServiceStatus};
-use quorate_resources::extensions::COLOCATION_SUFFIX;
+use quorate_core::state::{self, ServiceStatus};
+use quorate_resources::extensions::{self, COLOCATION_SUFFIX, Extensions};
 use quorate_resources::stateful;
 use quorate_responses::project::{PROJECT_TAG, Service};
 use quorate_services_base::json::{items, text};
@@ -35,14 +35,30 @@ pub(super) fn is_stateful(service: &Service) -> bool {
         .any(|it| it["dockerLabels"][stateful::LABEL] == "true")
 }
 
+/// The grace period of a service, which covers the `start_period` of its health checks.
+fn grace_s(service: &Service) -> u64 {
+    let start_period_s = |container: &Value| {
+        let options = Extensions::parse(container["dockerLabels"][extensions::LABEL].as_str());
+        options
+            .health_timing
+            .start_period_ms
+            .map_or(0, |ms| u64::from(ms).div_ceil(1000))
+    };
+    items(&service.definition["containerDefinitions"])
+        .iter()
+        .map(start_period_s)
+        .fold(GRACE_S, u64::max)
+}
+
 fn breaker(is_enabled: bool) -> Value {
     json!({"enable": is_enabled, "rollback": is_enabled})
 }
 
-fn percentages(service: &Service) -> Value {
+/// A service that was scaled up outside the file must not stop all its tasks at once.
+fn percentages(service: &Service, count: u64) -> Value {
     match service.replicas {
         None => json!({}),
-        Some(_) if service.stops_first => {
+        Some(_) if service.stops_first && count <= 1 => {
             json!({"minimumHealthyPercent": 0, "maximumPercent": 100})
         }
         Some(_) => json!({"minimumHealthyPercent": 100, "maximumPercent": 200}),
@@ -193,12 +209,20 @@ impl Pass<'_> {
         body["desiredCount"] = json!(service.replicas);
         body["enableExecuteCommand"] = true.into();
         body["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}]);
-        body["healthCheckGracePeriodSeconds"] =
-            if has_volumes { FIRST_GRACE_S } else { GRACE_S }.into();
-        body["deploymentConfiguration"] = percentages(service);
+        body["healthCheckGracePeriodSeconds"] = grace_s(service)
+            .max(if has_volumes && service.restarts_max().is_none() {
+                FIRST_GRACE_S
+            } else {
+                0
+            })
+            .into();
+        body["deploymentConfiguration"] =
+            percentages(service, service.replicas.unwrap_or(0).into());
         // There is nothing to roll back to yet, and Compose keeps restarting a failing container.
-        body["deploymentConfiguration"]["deploymentCircuitBreaker"] = breaker(service.runs_once);
-        self.project.without_breaker.insert(service.family.clone());
+        body["deploymentConfiguration"]["deploymentCircuitBreaker"] = breaker(false);
+        if service.restarts_max().is_none() {
+            self.project.without_breaker.insert(service.family.clone());
+        }
         self.list("create", "service", &service.family);
         Ok(self.steps.write("ecs:CreateService", body)?)
     }
@@ -228,29 +252,13 @@ impl Pass<'_> {
             details.push(format!("replicas: {} -> {count}", found.spec.desired_count));
             body["desiredCount"] = count.into();
         }
-        let earlier = self.earlier(&service.family);
-        let is_reordered = earlier
-            .iter()
-            .any(|it| it.stops_first != service.stops_first)
-            || earlier.is_empty() && body != json!({});
-        if is_reordered
-            && service.replicas.is_some()
-            && service.stops_first != (found.spec.maximum_percent == 100)
-        {
-            details.push("update order: changed".to_owned());
-            body["deploymentConfiguration"] = percentages(service);
-        }
+        self.update_deployment_settings(service, found, &mut body, &mut details);
         // Only a new task replaces the content of a volume, and the last one did not.
         let is_stale = body["taskDefinition"].is_null()
             && found.deployments.len() == 1
             && mounts::sticky_volumes(&service.definition)
                 .any(|it| self.project.work.refilled.contains(&it.0));
-        if is_forced
-            || is_stale
-            || found
-                .primary()
-                .is_some_and(|it| it.rollout == Rollout::Failed)
-        {
+        if is_forced || is_stale || found.primary().is_some_and(state::Deployment::has_given_up) {
             details.push("the tasks are replaced".to_owned());
             body["forceNewDeployment"] = true.into();
         }
@@ -264,6 +272,53 @@ impl Pass<'_> {
         body["placementConstraints"] = self.pin_to_instance(service, found)?;
         *self.list("update", "service", &service.family) = details;
         Ok(self.steps.write("ecs:UpdateService", body)?)
+    }
+
+    /// Adds to an update the order, the grace period and the circuit breaker, as far as the file changes them.
+    fn update_deployment_settings(
+        &mut self,
+        service: &Service,
+        found: &state::Service,
+        body: &mut Value,
+        details: &mut Vec<String>,
+    ) {
+        let earlier = self.earlier(&service.family);
+        let count = body["desiredCount"]
+            .as_u64()
+            .unwrap_or(found.spec.desired_count);
+        let stops_first = service.stops_first && count <= 1;
+        let is_reordered = earlier
+            .iter()
+            .any(|it| it.stops_first || service.stops_first)
+            || earlier.is_empty() && *body != json!({});
+        if is_reordered
+            && service.replicas.is_some()
+            && stops_first != (found.spec.maximum_percent == 100)
+        {
+            let first = if stops_first {
+                "stop-first"
+            } else {
+                "start-first"
+            };
+            details.push(format!("update order: {first}"));
+            body["deploymentConfiguration"] = percentages(service, count);
+        }
+        let (grace, now) = (grace_s(service), found.spec.grace_ms / 1000);
+        if grace > now.max(GRACE_S) || grace < now && earlier.iter().any(|it| grace_s(it) == now) {
+            details.push(format!(
+                "no health check stops a task in its first {grace} s"
+            ));
+            body["healthCheckGracePeriodSeconds"] = grace.into();
+        }
+        // The breaker would run the old version again, or give up before the limit on restarts is reached.
+        if service.restarts_max().is_some() {
+            self.project.without_breaker.remove(&service.family);
+            if found.spec.breaker.enabled {
+                body["deploymentConfiguration"]["deploymentCircuitBreaker"] = breaker(false);
+            }
+        } else if earlier.iter().any(|it| it.restarts_max().is_some()) {
+            self.project.without_breaker.insert(service.family.clone());
+        }
     }
 
     /// If the service changes its security groups, lets the shared load balancer into the new groups.
@@ -358,9 +413,14 @@ impl Pass<'_> {
                 self.project.without_breaker.insert(family);
                 continue;
             }
+            let of_file = self
+                .specification
+                .services
+                .iter()
+                .find(|it| it.family == family);
             let body = json!({
                 "cluster": self.project.cluster, "service": family,
-                "healthCheckGracePeriodSeconds": (found.spec.grace_ms == FIRST_GRACE_S * 1000).then_some(GRACE_S),
+                "healthCheckGracePeriodSeconds": (found.spec.grace_ms == FIRST_GRACE_S * 1000).then(|| of_file.map_or(GRACE_S, grace_s)),
                 "deploymentConfiguration": (!found.spec.breaker.enabled).then(|| json!({"deploymentCircuitBreaker": breaker(true)})),
             });
             self.steps.try_unchecked("ecs:UpdateService", &body);

@@ -23,7 +23,7 @@ use super::directories::{self, Seeds};
 use super::pass::{Pass, Stop};
 use super::row::{History, Project, Work, history};
 use super::selection::{self, add_unselected, select};
-use super::{checkouts, describe, invalid, network, uploads, validate};
+use super::{checkouts, describe, images, invalid, network, uploads, validate};
 
 /// The number of versions that are kept, in addition to the last version that was applied to all services.
 const VERSIONS_KEPT: usize = 5;
@@ -191,13 +191,9 @@ impl Draft {
     ) -> Result<Plan, Exception> {
         let (version, mut specification, seeds) = self.next_version(cx, submission)?;
         check_uploads(cx, submission, &mut specification, &seeds, is_uploaded)?;
-        let is_forced = |name: &String| {
-            submission.force_recreate
-                && (submission.only.is_empty() || submission.only.contains(name))
-        };
         let names = specification.services.iter().map(|it| it.name.clone());
         let restarts = names
-            .filter(|it| is_forced(it) || self.record.data.work.restarts.contains(it))
+            .filter(|it| submission.recreates(it) || self.record.data.work.restarts.contains(it))
             .collect();
         let was_applying = self.record.data.is_applying();
         let previous = self.record.data.versions.first().cloned();
@@ -309,6 +305,20 @@ impl Draft {
         }
         if !version.only.is_empty() {
             selection::limit_seeds(&specification, &version.only, &mut seeds);
+        }
+        if cx.state.is_migrated() {
+            images::label(
+                cx,
+                project,
+                &self.history,
+                (submission, &version),
+                &mut specification,
+            );
+            check_size(
+                "The project's specification",
+                &specification,
+                validate::LABELLED_BYTES_MAX,
+            )?;
         }
         validate::uniqueness(&specification)?;
         version.origin = specification.origin.clone();
@@ -459,6 +469,7 @@ fn check_members(submission: &Submission) -> Result<(), Exception> {
             Action::Up,
         ),
         ("only", !submission.only.is_empty(), Action::Up),
+        ("pulls", !submission.pulls.is_empty(), Action::Up),
         (
             "toVersion",
             submission.to_version.is_some(),

@@ -20,9 +20,14 @@ const NAME_BYTES_MAX: usize = 62;
 const WRITTEN_NAME_BYTES_MAX: usize = 255;
 /// With the project's row, a specification must fit into one proposal.
 const SPECIFICATION_BYTES_MAX: usize = 400 << 10;
+/// The limit once the cluster has added the labels of the image pins.
+pub(super) const LABELLED_BYTES_MAX: usize = SPECIFICATION_BYTES_MAX + (32 << 10);
 const ORIGIN_BYTES_MAX: usize = 16 << 10;
 const DOMAINS_MAX: usize = 100;
 const NETWORKS_MAX: usize = 100;
+const SCHEDULES_MAX: usize = 100;
+/// Every heartbeat of the cluster's agents repeats the host paths.
+const PATHS_MAX: usize = 100;
 
 pub(super) fn names(name: &str, written_name: &str) -> Result<(), Exception> {
     let is_plain = |text: &str, others: &str| {
@@ -68,6 +73,22 @@ pub(super) fn size(specification: &Specification) -> Result<(), Exception> {
             "domains",
             services.iter().map(|it| it.domains.len()).sum(),
             DOMAINS_MAX,
+        ),
+        (
+            "schedules",
+            services.iter().map(|it| it.schedules.len()).sum(),
+            SCHEDULES_MAX,
+        ),
+        (
+            "host paths",
+            BTreeSet::from_iter(
+                services
+                    .iter()
+                    .filter_map(Service::profile)
+                    .flat_map(|it| it.paths),
+            )
+            .len(),
+            PATHS_MAX,
         ),
         ("networks", specification.networks.len(), NETWORKS_MAX),
     ];
@@ -160,6 +181,16 @@ fn one_service(
             !service.is_job() || service.ports.is_empty() && service.domains.is_empty(),
             "a service that runs once cannot have ports or domains",
         ),
+        (
+            !service.is_job() || service.schedules.is_empty(),
+            "a service that another service waits for cannot have a schedule",
+        ),
+        (
+            cx.state.is_migrated()
+                || service.schedules.is_empty()
+                    && service.domains.iter().all(|it| it.proxying.is_default()),
+            "schedules and the settings of domains need upgraded nodes; see `quorate upgrade plan`",
+        ),
     ];
     if let Some((_, problem)) = checks.iter().find(|it| !it.0) {
         return Err(invalid(*problem));
@@ -181,7 +212,11 @@ pub(super) fn uniqueness(specification: &Specification) -> Result<(), Exception>
             format!("name {}", service.name.to_lowercase()),
             format!("family {}", service.family),
         ];
-        let mut claims = ports.chain(names).chain(
+        let schedules = service
+            .schedules
+            .iter()
+            .map(|it| format!("schedule {}", it.name));
+        let mut claims = ports.chain(names).chain(schedules).chain(
             service
                 .domains
                 .iter()

@@ -60,6 +60,12 @@ pub struct Run {
     pub has_slot: bool,
     /// What to invoke. Set only while the run is pending.
     pub invocation: Option<Invocation>,
+    /// What to invoke again if the task fails. Set only while the run has a task and retries left.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Invocation>,
+    /// How often the run has started again after its task failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u32>,
 }
 
 /// A run's task whose end is not recorded yet. The row's id is the task id, so stopped tasks can be found without parsing rows.
@@ -103,6 +109,27 @@ impl Run {
     pub fn finish(run: &mut Record<Self>, now: Millis, status: Status, reason: String) {
         (run.data.status, run.data.ended_at, run.data.invocation) = (status, Some(now), None);
         (run.due_at, run.expires_at) = (None, Some(now.plus_ms(KEPT_MS)));
+        run.data.on_failure = None;
+        run.data.explain(reason);
+    }
+
+    /// Makes a run whose task has failed pending again, after a pause that doubles from ten seconds to five minutes.
+    pub fn restart(run: &mut Record<Self>, now: Millis, invocation: Invocation) {
+        let earlier = run.data.restarts.unwrap_or(0);
+        let pause_ms =
+            quorate_resources::backoff::Backoff::new(10_000, 300_000).pause_ms(earlier.into());
+        let reason = format!("its task failed, and it starts again: {}", run.data.reason);
+        run.due_at = Some(now.plus_ms(pause_ms));
+        run.data = Self {
+            status: Status::Pending,
+            deadline: now.plus_ms(pause_ms + invocation.age_max_ms()),
+            stopped: 0,
+            exit_code: None,
+            verdict: None,
+            invocation: Some(invocation),
+            restarts: Some(earlier + 1),
+            ..std::mem::take(&mut run.data)
+        };
         run.data.explain(reason);
     }
 
@@ -146,11 +173,13 @@ pub fn is_finished(row: &Row) -> bool {
 /// Cancels the pending runs of a source that is being deleted. With `history`, also deletes its finished runs. Running tasks continue.
 pub(crate) fn delete_all(state: &State, source: &str, history: bool, changes: &mut Changes) {
     for row in rows_of(state, source) {
-        let Some(run) = Record::<Run>::of(row) else {
+        let Some(mut run) = Record::<Run>::of(row) else {
             continue;
         };
         if run.data.status == Status::Pending || history && is_finished(row) {
             changes.delete(&run);
+        } else if run.data.on_failure.take().is_some() {
+            changes.put(&run);
         }
     }
 }

@@ -21,6 +21,8 @@ const POLICY_PREFIX: &str = "quorate:";
 pub(crate) const RETRIES_DEFAULT: u64 = 185;
 pub(crate) const AGE_DEFAULT_S: u64 = 86_400;
 
+const TASK_RETRIES_MAX: u32 = 100;
+
 /// What a run does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum TargetKind {
@@ -74,6 +76,10 @@ pub struct Policies {
     pub overlap: OverlapPolicy,
     pub missed: MissedPolicy,
     pub(crate) time_limit_ms: Option<u64>,
+    /// How often a run whose task has failed starts again.
+    pub retries: u32,
+    /// The service whose task definition and network each run uses.
+    pub service: Option<String>,
 }
 
 impl Policies {
@@ -102,9 +108,16 @@ impl Policies {
                             .ok_or_else(|| invalid("a span such as 90s, 30m or 2h"))?,
                     );
                 }
+                (Some("retries"), count) => {
+                    let count = count.parse().ok().filter(|it| *it <= TASK_RETRIES_MAX);
+                    policies.retries = count.ok_or_else(|| {
+                        invalid(&format!("a number from 0 to {TASK_RETRIES_MAX}"))
+                    })?;
+                }
+                (Some("service"), name) => policies.service = Some(name.to_owned()),
                 (Some(_), _) => {
                     return Err(invalid(
-                        "one of quorate:overlap, quorate:missed and quorate:time-limit",
+                        "one of quorate:overlap, quorate:missed, quorate:time-limit, quorate:retries and quorate:service",
                     ));
                 }
             }

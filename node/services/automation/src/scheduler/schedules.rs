@@ -199,7 +199,6 @@ fn configure(
         cx.now.as_epoch_seconds(),
     );
     refuse_others(&request.target.others)?;
-    quorate_services_base::request::check_upgraded(cx.state, request.kms_key_arn.is_some())?;
     let settings = events::Schedule {
         arn: arn::regional(cx.arn_scope, NAME, &source(&id)),
         group_name: request
@@ -231,6 +230,7 @@ fn configure(
             .map_or(now, |old| old.data.settings.creation_date),
         last_modification_date: now,
     };
+    check_readable(cx, &settings)?;
     let timer = Timer::new(
         timing(&settings)?,
         settings.state == Enablement::Enabled,
@@ -260,6 +260,22 @@ fn configure(
         })?;
     }
     Ok(schedule)
+}
+
+/// Refuses what a node of the previous release could not read, until all nodes are upgraded.
+fn check_readable(cx: &Context<'_>, settings: &events::Schedule) -> Result<(), Exception> {
+    let parameters = settings.target.ecs_parameters.iter();
+    let is_new = settings.schedule_expression.contains("crontab(")
+        || parameters
+            .flat_map(events::EcsParameters::tag_pairs)
+            .any(|(key, _)| matches!(key, "quorate:retries" | "quorate:service"));
+    if is_new {
+        quorate_services_base::request::check_version(
+            cx.state,
+            quorate_core::StateVersion::SAFE_DEFAULTS,
+        )?;
+    }
+    quorate_services_base::request::check_upgraded(cx.state, settings.kms_key_arn.is_some())
 }
 
 fn timing(settings: &events::Schedule) -> Result<Timing, Exception> {

@@ -7,6 +7,7 @@ use quorate_resources::extensions::{
     FOLLOW_DATA_LABEL, IMAGE_ID_LABEL, LABEL, OFFLINE_RESTART_LABEL, REQUIRE_MOUNTS_LABEL,
     SEED_LABEL, WRITERS_LABEL,
 };
+use quorate_resources::profile::{self, PIN_LABEL, Profile};
 use quorate_resources::stateful;
 use quorate_responses::project::SOURCE_LABEL;
 use quorate_services_base::json::{items, text};
@@ -36,6 +37,8 @@ const OF_CONTAINERS: Known = Known {
         stateful::ROUTE_CHECK_LABEL,
         stateful::PRIVATE_PORTS_LABEL,
         IMAGE_ID_LABEL,
+        PIN_LABEL,
+        profile::LABEL,
         SOURCE_LABEL,
     ],
 };
@@ -51,6 +54,14 @@ pub(super) fn check(definition: &Map<String, Value>) -> Result<(), Exception> {
         let owner = format!("container '{}'", text(&container["name"]));
         own_labels(&container["dockerLabels"])
             .try_for_each(|(name, value)| OF_CONTAINERS.check(&owner, name, value))?;
+        if let Some(label) = container["dockerLabels"][profile::LABEL].as_str() {
+            serde_json::from_str::<Profile>(label).map_err(|why| {
+                Exception::client(format!(
+                    "The label {} of {owner} is invalid: {why}.",
+                    profile::LABEL
+                ))
+            })?;
+        }
     }
     for volume in list("volumes") {
         let owner = format!("volume '{}'", text(&volume["name"]));

@@ -3,7 +3,7 @@
 
 use quorate_core::ids::{ClusterName, InstanceId, ServiceKey};
 use quorate_core::placement::ZONE;
-use quorate_core::state::{Instance, InstanceStatus};
+use quorate_core::state::{DesiredStatus, Instance, InstanceStatus, Task};
 use quorate_core::{Millis, State};
 use quorate_services_base::records::{Record, Resource};
 use serde::{Deserialize, Serialize};
@@ -106,5 +106,55 @@ impl Roll {
                 .iter()
                 .any(|member| member.instance == instance.id)
         })
+    }
+}
+
+/// The task that a draining instance waits for, and why. The tasks that stop last are named only once the others have left.
+pub fn awaited_task(state: &State, instance: InstanceId, now: Millis) -> Option<String> {
+    let tasks = state.live_tasks_on(&instance);
+    let task = tasks.min_by_key(|it| {
+        (
+            state.is_daemon_task(it),
+            state.cannot_move(it),
+            it.desired == DesiredStatus::Stopped,
+        )
+    })?;
+    Some(format!(
+        "task {} ({}), {}",
+        task.id,
+        task.group,
+        why_it_stays(state, task, now)
+    ))
+}
+
+fn why_it_stays(state: &State, task: &Task, now: Millis) -> String {
+    if task.is_draining() {
+        return "whose connections are still open".to_owned();
+    }
+    if task.desired == DesiredStatus::Stopped {
+        return "which is stopping".to_owned();
+    }
+    let Some(service) = task.service_key().and_then(|key| state.service(&key)) else {
+        return format!(
+            "which belongs to no service and has not ended. To stop it, run: quorate task stop {}",
+            task.id
+        );
+    };
+    let failed = service
+        .primary()
+        .filter(|it| it.failed_in_row > 0 || it.has_given_up());
+    if task.is_protected(now) {
+        "which is protected from being stopped".to_owned()
+    } else if task.replica.is_some() {
+        "which stops only while all other replicas are healthy".to_owned()
+    } else if failed.is_some() {
+        format!(
+            "whose replacements fail. See: quorate logs {}",
+            service.key.name
+        )
+    } else if service.wants_room {
+        "whose replacement fits on no other instance".to_owned()
+    } else {
+        "whose replacement is not healthy yet".to_owned()
     }
 }

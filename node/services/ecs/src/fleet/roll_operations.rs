@@ -222,6 +222,8 @@ fn shown(cx: &Context<'_>, roll: &Roll) -> admin::OneRoll {
             phase: json::name(member.phase),
             since: member.since.as_epoch_seconds(),
             task_count: cx.state.live_task_count(&member.instance) as u64,
+            waiting_for: super::roll::awaited_task(cx.state, member.instance, cx.now)
+                .filter(|_| member.phase == Phase::Draining),
         }
     };
     // A hook runs as root, so its output may have passwords.

@@ -80,7 +80,7 @@ pub fn create_user(
 }
 
 /// Creates the role of a cluster's schedules, unless it exists. It has the rights of the cluster's keys, so passing it gains nothing.
-fn create_scheduler_role(
+pub fn create_scheduler_role(
     cx: &Context<'_>,
     cluster: &ClusterName,
     changes: &mut Changes,

@@ -156,12 +156,10 @@ impl PullGrant {
         // The launch was authorized for uploaded files, whatever the role allows.
         needs.retain(|it| it.action != READ_UPLOAD);
         roles.check_execution_role(task, needs.into_iter())?;
-        let revision = task
-            .service
-            .as_ref()
-            .and_then(|it| state.revision(it.deployment));
-        let pinned = revision.and_then(|it| it.image_digests.get(container));
-        let reference = pinned.map_or(name.reference, String::as_str);
+        let digests = state.image_digests_of_task(task);
+        let reference = digests
+            .get(container)
+            .map_or(name.reference, String::as_str);
         let digest = match rows::image(state, name.repository, reference) {
             Some(image) => image.key.part,
             // The registry lacks this digest, but the machine may still have the image.

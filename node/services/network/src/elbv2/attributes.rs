@@ -1,12 +1,16 @@
 //! The attributes of balancers, target groups and listeners: their defaults, and the values that Quorate takes.
 
 use quorate_aws::exception::Exception;
-use quorate_resources::elbv2::{Attributes, BalancerType, Listener, LoadBalancer, TargetGroup};
+use quorate_core::StateVersion;
+use quorate_resources::elbv2::{
+    Attributes, BalancerType, CLIENT_ADDRESS_ATTRIBUTE, IDLE_TIMEOUT_ATTRIBUTE, Listener,
+    LoadBalancer, REVERSE_PROXY_ATTRIBUTE, TRUSTED_PROXIES_ATTRIBUTE, TargetGroup, TargetType,
+};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Resource};
-use quorate_services_base::request::Given as _;
+use quorate_services_base::request::{Given as _, check_version};
 
-use self::Values::{Bool, HeaderName, Number, NumberOr, OneOf, Only, Text};
+use self::Values::{Bool, HeaderName, Number, NumberOr, OneOf, Only, Ranges, Text};
 use super::rows::{find, invalid, misconfigured};
 use super::types::{
     DescribeListenerAttributesInput, DescribeLoadBalancerAttributesInput,
@@ -27,6 +31,8 @@ pub(super) enum Values {
     OneOf(&'static [&'static str]),
     /// Visible ASCII and spaces, so that it is safe in a header.
     Text,
+    /// IPv4 address ranges, separated by commas.
+    Ranges,
     /// Only the default value is supported.
     Only,
 }
@@ -74,6 +80,7 @@ const OF_NETWORK_BALANCERS: &[Attribute] = &[
 #[rustfmt::skip]
 const OF_GROUPS: &[Attribute] = &[
     ("deregistration_delay.timeout_seconds", "300", Number(0, 3600)),
+    (IDLE_TIMEOUT_ATTRIBUTE, "", Number(0, 604_800)),
     ("stickiness.enabled", "false", Bool),
     ("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", OneOf(&["true", "false", "use_load_balancer_configuration"])),
     ("target_group_health.dns_failover.minimum_healthy_targets.count", "1", NumberOr(1, 100_000, "off")),
@@ -86,6 +93,8 @@ const OF_GROUPS: &[Attribute] = &[
 const OF_HTTP_GROUPS: &[Attribute] = &[
     ("load_balancing.algorithm.type", "round_robin", OneOf(&["round_robin", "least_outstanding_requests", "weighted_random"])),
     ("load_balancing.algorithm.anomaly_mitigation", "off", OneOf(&["on", "off"])),
+    (REVERSE_PROXY_ATTRIBUTE, "false", Bool),
+    (TRUSTED_PROXIES_ATTRIBUTE, "", Ranges),
     ("slow_start.duration_seconds", "0", NumberOr(30, 900, "0")),
     ("stickiness.type", "lb_cookie", OneOf(&["lb_cookie", "app_cookie"])),
     ("stickiness.lb_cookie.duration_seconds", "86400", Number(1, 604_800)),
@@ -97,7 +106,7 @@ const OF_HTTP_GROUPS: &[Attribute] = &[
 const OF_NETWORK_GROUPS: &[Attribute] = &[
     ("stickiness.type", "source_ip", Only),
     ("proxy_protocol_v2.enabled", "false", Bool),
-    ("preserve_client_ip.enabled", "false", Only),
+    (CLIENT_ADDRESS_ATTRIBUTE, "false", Bool),
     ("deregistration_delay.connection_termination.enabled", "false", Bool),
     ("target_health_state.unhealthy.connection_termination.enabled", "true", Bool),
     ("target_health_state.unhealthy.draining_interval_seconds", "0", Number(0, 360_000)),
@@ -126,13 +135,14 @@ pub(super) trait HasAttributes: Resource {
     /// The definitions of the resource's attributes, and their current values.
     fn attributes(&mut self) -> ([&'static [Attribute]; 2], &mut Attributes);
 
-    /// Stores the defaults in a new row, so that proxies need none of their own.
+    /// Stores the defaults in a new row, so that proxies need none of their own. Quorate's own attributes are absent until they are set.
     fn initialize_attributes(&mut self) {
         let (known, values) = self.attributes();
         values.0.extend(
             known
                 .into_iter()
                 .flatten()
+                .filter(|(name, ..)| !name.starts_with("quorate."))
                 .map(|(name, default, _)| ((*name).to_owned(), (*default).to_owned())),
         );
     }
@@ -210,12 +220,23 @@ pub(super) fn modify_of_group(
     request: ModifyTargetGroupAttributesInput,
     changes: &mut Changes,
 ) -> Result<Output, Exception> {
-    modify::<TargetGroup>(
-        cx,
-        request.target_group_arn.required("TargetGroupArn")?,
-        &request.attributes,
-        changes,
-    )
+    let arn = request.target_group_arn.required("TargetGroupArn")?;
+    let given = || {
+        request
+            .attributes
+            .iter()
+            .map(|one| (one.key.or_empty(), one.value.or_empty()))
+    };
+    let keeps_clients = given().any(|it| it == (CLIENT_ADDRESS_ATTRIBUTE, "true"));
+    if keeps_clients || given().any(|(key, _)| key.starts_with("quorate.")) {
+        check_version(cx.state, StateVersion::SAFE_DEFAULTS)?;
+    }
+    if keeps_clients && find::<TargetGroup>(cx, arn)?.data.target_type != TargetType::Ip {
+        return Err(Exception::unsupported(&format!(
+            "The attribute {CLIENT_ADDRESS_ATTRIBUTE} for targets that are instances"
+        )));
+    }
+    modify::<TargetGroup>(cx, arn, &request.attributes, changes)
 }
 
 pub(super) fn describe_of_listener(
@@ -367,6 +388,16 @@ fn check((key, default, values): &Attribute, value: &str) -> Result<(), Exceptio
             || !value.bytes().all(|byte| (b' '..=b'~').contains(&byte)) =>
         {
             format!("at most {TEXT_MAX_BYTES} printable ASCII characters")
+        }
+        Ranges
+            if value.len() > TEXT_MAX_BYTES
+                || value
+                    .split(',')
+                    .any(|it| it.parse::<ipnet::Ipv4Net>().is_err()) =>
+        {
+            format!(
+                "IPv4 ranges such as 192.0.2.0/24, separated by commas, in at most {TEXT_MAX_BYTES} characters"
+            )
         }
         Only => {
             return Err(Exception::unsupported(&format!(

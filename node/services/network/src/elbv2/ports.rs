@@ -22,8 +22,8 @@ use crate::acm::rows::Certificate;
 use crate::route53::rows::zones;
 
 /// Tasks reach an internal balancer at a fixed address, and that traffic is translated to one of these ports on an ingress instance. These
-/// ports are below the ephemeral ports, and below the ports that tasks get.
-pub const GATEWAY_PORTS: Range<u16> = 28_000..29_000;
+/// ports are below the ephemeral ports, and below the ports that tasks get. The next port is the relay's.
+pub const GATEWAY_PORTS: Range<u16> = 28_000..28_999;
 
 /// All balancers with their listeners.
 pub(super) struct Ports(Vec<(Record<LoadBalancer>, Vec<Record<Listener>>)>);

@@ -17,7 +17,7 @@ use super::condition::{condition, is_unrestored};
 use super::ownership::identity;
 use super::policy::{Policy, Settings};
 use super::repository::is_missing;
-use super::rows::{Backup, Job, Step, Volume};
+use super::rows::{Backup, ENDED_JOB, Job, JobKind, Step, Volume};
 use super::start::not_found;
 use super::users::Users;
 use super::{choice, destinations, off_site};
@@ -103,9 +103,13 @@ pub fn backups(cx: &Context<'_>, request: Request) -> Result<admin::VolumeBackup
             .instances_in(cluster)
             .any(|it| it.is_reporting() && it.awaits_volume_report);
     if let Some(name) = request.name {
+        let volume = admin::BackedUpVolume {
+            last_restore: last_restore(cx.state, cluster, &name),
+            ..shown(cx, (cluster, &users), name, usize::MAX)?
+        };
         return Ok(admin::VolumeBackupList {
             is_awaited,
-            volumes: vec![shown(cx, (cluster, &users), name, usize::MAX)?],
+            volumes: vec![volume],
         });
     }
     let stored = Record::<Volume>::list(cx.state, &prefix)
@@ -125,6 +129,17 @@ pub fn backups(cx: &Context<'_>, request: Request) -> Result<admin::VolumeBackup
             .map(|name| shown(cx, (cluster, &users), name, 1))
             .collect::<Result<_, _>>()?,
     })
+}
+
+fn last_restore(state: &State, cluster: &ClusterName, name: &str) -> Option<admin::VolumeJob> {
+    let ended = state.table().resources(ENDED_JOB, "");
+    let restores = ended.filter_map(Record::<Job>::of).filter(|it| {
+        matches!(it.data.kind, JobKind::Restore | JobKind::Recover)
+            && it.data.cluster == *cluster
+            && it.data.volumes.iter().any(|it| it.copy_name == name)
+    });
+    let newest = restores.max_by_key(|it| it.data.started_at)?;
+    Some(shown_job(state, &newest))
 }
 
 /// A command may contain a password, so only a caller who may configure backups sees it.
@@ -203,6 +218,7 @@ fn shown(
             .and_then(|it| it.due_at(volume, cx.wall))
             .map(Millis::as_epoch_seconds),
         backups: backups.collect(),
+        last_restore: None,
         job: volume
             .job
             .as_ref()

@@ -237,7 +237,7 @@ pub struct Job {
     /// When the current phase began.
     pub since: Millis,
     pub is_holding: bool,
-    /// When the last task was seen to have stopped.
+    /// When the job began to stop the tasks.
     pub stopped_at: Option<Millis>,
     /// The log index before the new copies became current.
     pub switched_after: Option<u64>,

@@ -5,15 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{InstanceStatus, TaskDefinition};
+use quorate_core::state::{ImagePin, InstanceStatus, TaskDefinition};
+use quorate_core::table::RowKey;
+use quorate_resources::Resource as _;
 use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
+use quorate_resources::profile::{self, PIN_LABEL, Profile};
 use quorate_responses::admin::LaunchRequest;
+use quorate_services_base::context::Context;
 use quorate_services_base::json::{items, text};
 use quorate_services_base::ownership;
 use quorate_services_base::request::derived_id;
 use quorate_services_ecs::ecs::express::definition::CONTAINER;
 use serde_json::{Value, json};
 
+use crate::express::{Express, row};
+use crate::image_pins;
 use crate::ingress::operations::usage;
 
 const RESERVED_MIB: u32 = 64;
@@ -140,10 +146,11 @@ pub(super) fn build(
     labels
         .entry(REQUIRE_MOUNTS_LABEL.to_owned())
         .or_insert_with(|| "true".to_owned());
+    labels.insert(profile::LABEL.to_owned(), Profile::default().to_label());
     let container = json!({
         "name": CONTAINER, "image": request.image, "command": request.command, "dockerLabels": labels,
         "portMappings": [{"name": "main", "containerPort": request.container_port}],
-        "memory": request.memory, "memoryReservation": request.memory.is_none().then_some(RESERVED_MIB), "stopTimeout": 10,
+        "memory": request.memory, "memoryReservation": request.memory.is_none().then_some(RESERVED_MIB), "stopTimeout": profile::STOP_TIMEOUT_S,
         "environment": Vec::from_iter(variables.iter().map(|(name, value)| json!({"name": name, "value": value}))),
         "secrets": Vec::from_iter(request.secrets.iter().map(|(name, from)| json!({"name": name, "valueFrom": from}))),
         "mountPoints": Vec::from_iter(mounts.iter().map(|(path, volume)| json!({"containerPath": path, "sourceVolume": volume}))),
@@ -167,6 +174,36 @@ pub(super) fn build(
             "awsvpc"
         });
     json!({"family": family(state, key), "networkMode": mode, "containerDefinitions": [container], "volumes": Vec::from_iter(volumes)})
+}
+
+/// Labels the main container with its image pin. The image keeps its digest until its reference changes or the launch is forced.
+pub(super) fn pin_image(
+    cx: &Context<'_>,
+    key: &ServiceKey,
+    is_forced: bool,
+    before: &Value,
+    definition: &mut Value,
+) {
+    let owner = RowKey::new(Express::KIND, &row::id(key));
+    let container = &mut definition["containerDefinitions"][0];
+    if !cx.state.is_migrated() || !image_pins::is_movable(container) {
+        return;
+    }
+    let image = text(&container["image"]);
+    let old = Some(main_container(before)).filter(|it| it["image"] == image);
+    let kept = old.and_then(|it| {
+        image_pins::label_of(it)
+            .map(str::to_owned)
+            .or_else(|| image_pins::adopted_label(cx.state, &owner, key, it))
+    });
+    let label = kept.filter(|it| !is_forced || !image_pins::may_have_moved(cx, it, image, None));
+    let fresh = || {
+        ImagePin::label(
+            &owner,
+            &format!("{:.9}", derived_id("", cx.request.to_string())),
+        )
+    };
+    container["dockerLabels"][PIN_LABEL] = label.unwrap_or_else(fresh).into();
 }
 
 /// Names what the registered definition `before` has and `after` lacks. It shows no value, because values can be secret.

@@ -69,7 +69,7 @@ pub(super) fn complete_request(
         .as_object()
         .into_iter()
         .flatten()
-        .filter(|it| it.0 != IMAGE_ID_LABEL)
+        .filter(|it| it.0 != IMAGE_ID_LABEL && it.0 != quorate_resources::profile::PIN_LABEL)
     {
         request
             .docker_labels

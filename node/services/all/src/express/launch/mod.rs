@@ -7,7 +7,7 @@ mod kept;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{Rollout, Service, TaskDefinition};
+use quorate_core::state::{Service, TaskDefinition};
 use quorate_resources::elbv2::{Rule, URL_TAG};
 use quorate_responses::admin::{LaunchRequest, Launched};
 use quorate_responses::ecs;
@@ -20,6 +20,7 @@ use quorate_services_identity::iam::task_roles::pass_role_to;
 use serde_json::{Value, json};
 
 use super::{Express, deploy, route, row};
+use crate::image_pins;
 use crate::ingress::operations::{self, finish, service_of, usage};
 use crate::ingress::{Address, by_arn};
 use crate::launch::images::missing_image;
@@ -27,6 +28,9 @@ use crate::steps::Steps;
 
 /// The balancer's HTTP port under `quorate dev`. The HTTPS port is the next port.
 const DEV_PORT: u16 = 6578;
+
+/// The number of past deployments whose image digests are kept for a rollback.
+const PINS_KEPT: usize = 10;
 
 fn express_operation(exists: bool) -> &'static str {
     if exists {
@@ -109,6 +113,17 @@ fn parse(input: Input) -> Result<LaunchRequest, Exception> {
             "The container port and the count must be at least 1, and each variable needs a name.",
         ));
     }
+    if request.image.is_empty()
+        || !request
+            .image
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"._-/:@[]".contains(&it))
+    {
+        return Err(usage(format!(
+            "{:.256} is not the name of an image, such as nginx:1.27.",
+            request.image
+        )));
+    }
     Ok(request)
 }
 
@@ -132,6 +147,7 @@ pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     if running.is_some() {
         kept::complete_definition(&mut definition, &before);
     }
+    definition::pin_image(cx, &key, request.force, &before, &mut definition);
     let kept_path = running.map(|(service, record)| health_path(service, &record.data).to_owned());
     let path = request.health_path.as_deref().or(kept_path.as_deref());
     let wanted = Wanted {
@@ -142,10 +158,8 @@ pub(crate) fn run(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
         count: wanted_count(&request, running.map(|(service, _)| service)),
     };
     // A trial registration gives the definition in the form in which it is stored.
-    let after = definition::document(Some(&register(
-        &mut Steps::new(cx, &key.cluster),
-        &wanted.definition,
-    )?));
+    let trial = register(&mut Steps::new(cx, &key.cluster), &wanted.definition)?;
+    let after = definition::document(Some(&trial));
     let operation = crate::find("ecs", express_operation(service.is_some()))?;
     let cx = Context {
         operation: operation.name,
@@ -248,9 +262,7 @@ impl Wanted<'_> {
 
     /// Compares everything but the task definition.
     fn is_running(&self, steps: &Steps<'_>, service: &Service, row: &Express) -> bool {
-        service
-            .primary()
-            .is_some_and(|it| it.rollout != Rollout::Failed)
+        service.primary().is_some_and(|it| !it.has_given_up())
             && service.spec.desired_count > 0
             && self.count.is_none_or(|count| {
                 [row.scaling.min_task_count, row.scaling.max_task_count] == [count; 2]
@@ -319,6 +331,15 @@ impl Wanted<'_> {
             )
         });
         let tagged = service.and(steps.state.service(self.key)).cloned();
-        deploy::run(steps, &input, self.key, tagged.as_ref(), record)
+        let owner = record.key.clone();
+        let mut steps = deploy::run(steps, &input, self.key, tagged.as_ref(), record)?;
+        let containers = items(&self.definition["containerDefinitions"]).iter();
+        image_pins::create(&mut steps, &owner, &self.key.cluster, containers)?;
+        let kept = steps
+            .state
+            .service(self.key)
+            .map(|it| image_pins::used_by(&steps.state, it, PINS_KEPT));
+        image_pins::prune(&mut steps, &owner, &kept.unwrap_or_default())?;
+        Ok(steps)
     }
 }

@@ -1,0 +1,178 @@
+//! Updates a service when one of its tasks runs, ends or stops being healthy.
+
+use quorate_resources::extensions::IMAGE_ID_LABEL;
+
+use super::{Applier, task_sets};
+use crate::StateVersion;
+use crate::restoration::Restoration;
+use crate::state::health::was_steady;
+use crate::state::{FinalExit, Service, StopCode, Task};
+
+impl Applier<'_> {
+    /// Records that a service lost a task: the task is stopping, has ended or is no longer healthy.
+    pub(super) fn note_loss(&mut self, task: &Task) {
+        if let Some(mut service) = self.service_of(task) {
+            self.count_loss(&mut service, task);
+            self.put_service(service);
+        }
+    }
+
+    /// Records the end of a service's task. An unrequested end counts as a deployment failure, unless the task had been healthy for a while.
+    pub(super) fn note_end(&mut self, task: &Task) {
+        let Some(mut service) = self.service_of(task) else {
+            return;
+        };
+        let was_stop_requested = task.stopping_at.is_some() || self.is_from_backup(task);
+        let is_own_fault = match task.stop_code {
+            Some(StopCode::TaskFailedToStart | StopCode::EssentialContainerExited) | None => true,
+            Some(
+                StopCode::UserInitiated
+                | StopCode::ServiceSchedulerInitiated
+                | StopCode::SpotInterruption
+                | StopCode::TerminationNotice
+                | StopCode::InfrastructureHealth,
+            ) => false,
+        };
+        let member = task.service.as_ref().map(|member| member.deployment);
+        if !was_stop_requested && self.has_completed(&service, task) {
+            let (count, mut document) = (
+                service.spec.desired_count.saturating_sub(1),
+                service.document.object(),
+            );
+            document.insert("desiredCount".to_owned(), count.into());
+            (service.document, service.updates, service.steps) = (
+                crate::documents::Document::new(&document),
+                service.updates + 1,
+                service.steps + 1,
+            );
+            self.set_desired_count(&mut service, count);
+        } else if let Some(id) = member
+            && is_own_fault
+            && !was_stop_requested
+        {
+            if !was_steady(task, self.now) {
+                self.add_failure(&mut service, id);
+            }
+            if task.stop_code == Some(StopCode::EssentialContainerExited) {
+                self.count_exit(&mut service, task);
+            }
+        }
+        self.count_loss(&mut service, task);
+        self.put_service(service);
+    }
+
+    fn count_loss(&self, service: &mut Service, task: &Task) {
+        service.losses += 1;
+        if let Some(member) = &task.service {
+            task_sets::mark_stabilizing(service, member.deployment, self.now);
+        }
+    }
+
+    /// Whether a run-once task finished successfully. A server also exits with 0 when its machine shuts down, so the exit does
+    /// not count after a reboot, or if the agent was disconnected in the meantime, unless the task must never be restarted.
+    fn has_completed(&self, service: &Service, task: &Task) -> bool {
+        let (state, since) = (&*self.state, task.created_at);
+        state.version() >= StateVersion::COMPOSE
+            && task.replica.is_none()
+            && (state.version() < StateVersion::NEIGHBOURS
+                || task.stop_code == Some(StopCode::EssentialContainerExited))
+            && task
+                .containers
+                .iter()
+                .filter(|it| it.essential)
+                .map(|it| it.exit_code)
+                .eq([Some(0)])
+            && service.spec.scheduling == crate::documents::Scheduling::Replica
+            && service.primary().map(|it| it.id) == task.service.as_ref().map(|it| it.deployment)
+            && (state
+                .profile_of(task)
+                .is_some_and(|it| it.restarts_max == Some(0))
+                || state
+                    .instance(&task.instance)
+                    .is_some_and(|it| it.is_reporting() && it.connection_changed_at <= since))
+            && state.definition(&task.definition).is_some_and(|it| {
+                self.now.since_ms(since) / 1000
+                    < it.features()
+                        .containers
+                        .first()
+                        .map_or(0, |first| first.extensions.completes_within.into())
+            })
+    }
+
+    /// Whether the task comes from a restored backup. The original cluster may have stopped it after the backup.
+    fn is_from_backup(&self, task: &Task) -> bool {
+        self.state.version() >= StateVersion::NEIGHBOURS
+            && Restoration::of(self.state).is_some_and(|it| task.created_at <= it.state_at)
+    }
+
+    /// Counts a failure against the limit on restarts, which applies to each of the desired tasks.
+    fn count_exit(&self, service: &mut Service, task: &Task) {
+        let limit = self.state.profile_of(task).and_then(|it| it.restarts_max);
+        let (Some(limit), Some(member)) = (limit, &task.service) else {
+            return;
+        };
+        let allowed = u64::from(limit).saturating_mul(service.spec.desired_count);
+        let essential = task.containers.iter().filter(|it| it.essential);
+        let code = essential.filter_map(|it| it.exit_code).max();
+        self.edit(service, member.deployment, |one| {
+            let exits = one.exits.get_or_insert(0);
+            *exits += 1;
+            if *exits > allowed {
+                one.final_exit = Some(FinalExit {
+                    task: task.id,
+                    code,
+                });
+            }
+        });
+    }
+
+    /// Records that a task has run on its service's data, if its images differ from those of the last completed deployment.
+    pub(super) fn note_run_on_data(&mut self, task: &Task) {
+        let state = &*self.state;
+        let Some(features) = state
+            .profile_of(task)
+            .and(state.definition(&task.definition))
+            .map(|it| it.features())
+        else {
+            return;
+        };
+        let writes = features.sticky_volumes.len() > features.read_only_volumes.len()
+            || !features.local_data.is_empty();
+        if let Some(mut service) = self
+            .service_of(task)
+            .filter(|it| writes && !it.has_newer_data)
+            && self.has_other_images(&service, task) == Some(true)
+        {
+            service.has_newer_data = true;
+            // A rollback that was planned before this report must not be applied.
+            service.steps += 1;
+            self.put_service(service);
+        }
+    }
+
+    /// Whether a container of the task runs another image than it did in the service's last completed deployment.
+    fn has_other_images(&self, service: &Service, task: &Task) -> Option<bool> {
+        let revision = self.state.revision(service.completed?)?;
+        let before = &self
+            .state
+            .definition(&revision.spec.definition)?
+            .spec
+            .containers;
+        let now = &self.state.definition(&task.definition)?.spec.containers;
+        let digests = self.state.image_digests_of_revision(revision);
+        let mut containers = now.iter().zip(&task.containers);
+        Some(containers.any(|(new, running)| {
+            let Some(old) = before.iter().find(|it| it.name == new.name) else {
+                return false;
+            };
+            match digests.get(&new.name) {
+                Some(digest) if !running.image_digest.is_empty() => *digest != running.image_digest,
+                _ => {
+                    old.image != new.image
+                        || old.docker_labels.get(IMAGE_ID_LABEL)
+                            != new.docker_labels.get(IMAGE_ID_LABEL)
+                }
+            }
+        }))
+    }
+}

@@ -1,0 +1,44 @@
+//! The order in which a drain stops tasks. A task that cannot move is down until its instance returns, and other tasks may need it
+//! to start elsewhere, so it stops last.
+
+use super::{InstanceStatus, State, Task};
+use crate::documents::Scheduling;
+
+impl State {
+    /// Whether the task is its service's only task, and its data ties it to its instance.
+    #[must_use]
+    pub fn cannot_move(&self, task: &Task) -> bool {
+        let service = task.service_key().and_then(|key| self.service(&key));
+        service
+            .zip(self.definition(&task.definition))
+            .is_some_and(|(service, definition)| {
+                service.spec.scheduling == Scheduling::Replica
+                    && service.spec.desired_count == 1
+                    && (!definition.spec.sticky_volumes.is_empty()
+                        || self.writes_local_data_alone(service, definition))
+            })
+    }
+
+    /// The task that must leave a draining instance before `task` stops, if there is one.
+    #[must_use]
+    pub fn awaited_before_drain_of(&self, task: &Task) -> Option<&Task> {
+        let is_draining = self.instance(&task.instance)?.status == InstanceStatus::Draining;
+        if !is_draining
+            || task.lost_at.is_some()
+            || task.started_at.is_none()
+            || !self.is_migrated()
+            || !self.cannot_move(task)
+        {
+            return None;
+        }
+        let mut others = self.live_tasks_on(&task.instance);
+        others.find(|it| !self.cannot_move(it) && !self.is_daemon_task(it))
+    }
+
+    /// Whether a DAEMON service has started the task.
+    #[must_use]
+    pub fn is_daemon_task(&self, task: &Task) -> bool {
+        let service = task.service_key().and_then(|key| self.service(&key));
+        service.is_some_and(|it| it.spec.scheduling == Scheduling::Daemon)
+    }
+}

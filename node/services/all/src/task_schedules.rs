@@ -1,0 +1,225 @@
+//! CreateTaskSchedule, which `quorate schedule create` and the console's form call. It completes what Scheduler's CreateSchedule needs,
+//! and refuses a schedule that could never start its task. Projects build their schedules with the same code.
+
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::documents::NetworkMode;
+use quorate_core::ids::ClusterName;
+use quorate_core::state::{InstanceStatus, Service, ServiceStatus, TaskDefinition};
+use quorate_responses::admin::{
+    DEFAULT_SCHEDULER_ROLE, TaskSchedule, TaskScheduleRequest, scheduler_role,
+};
+use quorate_services_base::context::{Context, Intent};
+use quorate_services_base::identity::rows::EntityKind;
+use quorate_services_base::json::items;
+use quorate_services_base::ownership;
+use quorate_services_ecs::ecs::{clusters, definitions, services};
+use serde_json::{Value, json};
+
+use crate::ingress::operations::{finish, usage};
+use crate::ingress::shared;
+use crate::steps::Steps;
+
+/// Handles CreateTaskSchedule.
+pub(crate) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let request: TaskScheduleRequest = input.read()?;
+    let cluster = clusters::named(cx, request.cluster.as_deref())?;
+    clusters::active(cx, &cluster)?;
+    let definition = definitions::usable(cx, &request.task_definition)?;
+    let mut steps = Steps::new(cx, &cluster);
+    steps.owner = None;
+    let is_family = !request
+        .task_definition
+        .rsplit('/')
+        .next()
+        .is_some_and(|it| it.contains(':'));
+    let runner = only_service(cx, &cluster, definition);
+    let has_own_network = request.network_of.is_some() || !request.subnets.is_empty();
+    // The newest revision of a project's family is the wrong one after a rollback.
+    let follows =
+        runner.filter(|_| is_family && !has_own_network && definition.features().profile.is_some());
+    let mut response = TaskSchedule {
+        follows: follows.map(|it| it.key.name.to_string()),
+        created_role: None,
+    };
+    let role = match request
+        .role
+        .as_ref()
+        .filter(|it| *it != DEFAULT_SCHEDULER_ROLE)
+    {
+        Some(name) => name.clone(),
+        None if ownership::home_cluster(cx).is_some() => scheduler_role(cluster.as_str()),
+        None => {
+            response.created_role =
+                ensure_default_role(&mut steps)?.then(|| DEFAULT_SCHEDULER_ROLE.to_owned());
+            DEFAULT_SCHEDULER_ROLE.to_owned()
+        }
+    };
+    let mut body = schedule(
+        &steps.current(),
+        &cluster,
+        &request,
+        response.follows.as_deref(),
+        &role,
+    )?;
+    let task = &mut body["Target"]["EcsParameters"];
+    if !is_family {
+        task["TaskDefinitionArn"] = cx.arn_scope.definition(&definition.id).into();
+    }
+    if let Some(network) = network(cx, &cluster, &request, definition, runner)? {
+        task["NetworkConfiguration"] = network;
+    }
+    if needs_fargate(cx, &cluster, definition) {
+        task["LaunchType"] = "FARGATE".into();
+    }
+    steps.write("scheduler:CreateSchedule", body)?;
+    Ok(finish(steps, &response))
+}
+
+/// The input of CreateSchedule for the newest revision of the request's family, or for the version of the service that it `follows`.
+pub(crate) fn schedule(
+    cx: &Context<'_>,
+    cluster: &ClusterName,
+    request: &TaskScheduleRequest,
+    follows: Option<&str>,
+    role: &str,
+) -> Result<Value, Exception> {
+    let role = EntityKind::Role
+        .get(cx.state, role)
+        .ok_or_else(|| usage(format!("There is no role {role:.128}.")))?;
+    let family = request
+        .task_definition
+        .rsplit('/')
+        .next()
+        .and_then(|it| it.split(':').next())
+        .unwrap_or_default();
+    let retries = (request.retries > 0).then(|| request.retries.to_string());
+    let policies = [
+        ("overlap", request.overlap.as_deref()),
+        ("missed", request.missed.as_deref()),
+        ("time-limit", request.time_limit.as_deref()),
+        ("retries", retries.as_deref()),
+        ("service", follows),
+    ];
+    let tags = policies.into_iter().filter_map(|(name, value)| {
+        Some(json!({"key": format!("quorate:{name}"), "value": value?}))
+    });
+    let task = json!({"TaskDefinitionArn": quorate_aws::arn::regional(cx.arn_scope, "ecs", &format!("task-definition/{family}")), "Tags": Vec::from_iter(tags)});
+    Ok(json!({
+        "GroupName": request.group, "Name": request.name, "ScheduleExpression": request.expression, "ScheduleExpressionTimezone": request.time_zone,
+        "FlexibleTimeWindow": {"Mode": "OFF"}, "ClientToken": request.client_token,
+        "Target": {
+            "Arn": cx.arn_scope.cluster(cluster), "RoleArn": role.arn(cx.arn_scope), "EcsParameters": task,
+            "Input": request.overrides.as_ref().map(Value::to_string),
+            "RetryPolicy": request.deadline_s.map(|seconds| json!({"MaximumEventAgeInSeconds": seconds})),
+        },
+    }))
+}
+
+/// The cluster's service that runs the definition's family, if there is exactly one.
+fn only_service<'a>(
+    cx: &Context<'a>,
+    cluster: &'a ClusterName,
+    definition: &TaskDefinition,
+) -> Option<&'a Service> {
+    let mut all = cx.state.services_in(cluster).filter(|service| {
+        service.status == ServiceStatus::Active
+            && service
+                .primary()
+                .is_some_and(|it| it.definition.family == definition.id.family)
+    });
+    all.next().filter(|_| all.next().is_none())
+}
+
+/// The `NetworkConfiguration` of an `awsvpc` task. `runner` is the service whose network is the default.
+fn network(
+    cx: &Context<'_>,
+    cluster: &ClusterName,
+    request: &TaskScheduleRequest,
+    definition: &TaskDefinition,
+    runner: Option<&Service>,
+) -> Result<Option<Value>, Exception> {
+    let has_ids = !request.subnets.is_empty() || !request.security_groups.is_empty();
+    if definition.spec.network_mode != NetworkMode::Awsvpc {
+        return match has_ids || request.network_of.is_some() {
+            true => Err(usage(
+                "Only a task definition with the network mode awsvpc takes subnets, security groups or the network of a service.",
+            )),
+            false => Ok(None),
+        };
+    }
+    let named = request
+        .network_of
+        .as_ref()
+        .map(|name| services::named(cx, clusters::active(cx, cluster)?, name));
+    let revision = named
+        .transpose()?
+        .or(runner)
+        .and_then(|it| cx.state.revision(it.primary()?.id));
+    let document = Value::from(revision.map(|it| it.document.object()));
+    let of_service = &document["networkConfiguration"]["awsvpcConfiguration"];
+    let (subnets, groups) = match has_ids {
+        true => (json!(request.subnets), json!(request.security_groups)),
+        false => (
+            of_service["subnets"].clone(),
+            of_service["securityGroups"].clone(),
+        ),
+    };
+    if items(&subnets).is_empty() {
+        return Err(usage(
+            "The task definition has the network mode awsvpc, so the schedule needs subnets, or the network of a service in that mode.",
+        ));
+    }
+    Ok(Some(
+        json!({"awsvpcConfiguration": {"Subnets": subnets, "SecurityGroups": groups.get(0).map(|_| &groups)}}),
+    ))
+}
+
+/// Whether the default launch type, `EC2`, would fail.
+fn needs_fargate(cx: &Context<'_>, cluster: &ClusterName, definition: &TaskDefinition) -> bool {
+    let document = Value::from(definition.document.object());
+    let required = items(&document["requiresCompatibilities"]);
+    let has_capacity = cx
+        .state
+        .instances_in(cluster)
+        .any(|it| it.status != InstanceStatus::Inactive)
+        || cx
+            .state
+            .cluster(cluster)
+            .is_some_and(|it| !it.capacity.strategy.is_empty());
+    required.iter().any(|it| it == "FARGATE") && (required.len() == 1 || !has_capacity)
+}
+
+/// Creates the default role unless it exists, and returns whether it did. No cluster may own the role, because it may start any task.
+pub(crate) fn ensure_default_role(steps: &mut Steps<'_>) -> Result<bool, Exception> {
+    if EntityKind::Role
+        .get(&steps.state, DEFAULT_SCHEDULER_ROLE)
+        .is_some()
+    {
+        return Ok(false);
+    }
+    let [role, policy] = default_role();
+    shared(steps, |steps| {
+        steps.write("iam:CreateRole", role)?;
+        steps.write("iam:PutRolePolicy", policy).map(|()| true)
+    })
+}
+
+/// The CreateRole and PutRolePolicy requests that create [`DEFAULT_SCHEDULER_ROLE`].
+fn default_role() -> [Value; 2] {
+    let policy =
+        |statement: Value| json!({"Version": "2012-10-17", "Statement": statement}).to_string();
+    let trust = policy(
+        json!([{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "scheduler.amazonaws.com"}}]),
+    );
+    // A task without an execution role gets its secrets with the rights of the principal that starts it.
+    let rights = policy(json!([
+        {"Effect": "Allow", "Action": ["ecs:RunTask", "s3:GetObject", "ssm:GetParameters", "secretsmanager:GetSecretValue"], "Resource": "*"},
+        {"Effect": "Allow", "Action": ["ecr:GetAuthorizationToken", "ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"], "Resource": "*"},
+        {"Effect": "Allow", "Action": "iam:PassRole", "Resource": "*", "Condition": {"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}},
+    ]));
+    [
+        json!({"RoleName": DEFAULT_SCHEDULER_ROLE, "AssumeRolePolicyDocument": trust}),
+        json!({"RoleName": DEFAULT_SCHEDULER_ROLE, "PolicyName": "run-tasks", "PolicyDocument": rights}),
+    ]
+}
