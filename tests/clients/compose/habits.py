@@ -76,7 +76,7 @@ assert counts()["blog"] == 2 and "RELEASE=second" in quorate("exec blog env")
 quorate("rollback")
 assert "RELEASE=first" in quorate("exec blog env")
 assert "rollback to" in quorate("project history") and "my_shop" in quorate("project ls")
-assert "--scale" in quorate("stop db", code=2) and "--force-recreate" in quorate("pull", code=2)
+assert "--scale" in quorate("stop db", code=2) and "--pull always" in quorate("pull", code=2)
 
 assert "--yes" in quorate("down -v", code=1)
 quorate("down -v --yes")

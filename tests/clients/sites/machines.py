@@ -17,7 +17,7 @@ if "SITES_HOME" not in os.environ:
     with tempfile.TemporaryDirectory(prefix="sites") as home:
         os.symlink(os.path.abspath(os.environ["QUORATE_BIN"]), f"{home}/quorate")
         clean = {"PATH": f"{home}:{os.environ['PATH']}:/usr/sbin:/sbin", "SITES_HOME": home, "HOME": home, "AWS_EC2_METADATA_DISABLED": "true"}
-        clean.update((name, value) for name, value in os.environ.items() if name in ("QUORATE_DEBIAN_IMAGE", "QUORATE_IMAGE_TOOLS", "QUORATE_NOMAD", "QUORATE_TOFU", "TF_CLI_CONFIG_FILE"))
+        clean.update((name, value) for name, value in os.environ.items() if name in ("QUORATE_COMPOSE", "QUORATE_TEST_SEED", "QUORATE_DEBIAN_IMAGE", "QUORATE_IMAGE_TOOLS", "QUORATE_NOMAD", "QUORATE_TOFU", "TF_CLI_CONFIG_FILE"))
         isolated = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
         sys.exit(subprocess.call([*isolated, sys.executable, "-Bu", os.path.abspath(sys.argv[0]), *sys.argv[1:]], env=clean, cwd=home))
 
@@ -169,9 +169,9 @@ class Machine(Shell):
     def wait_for_docker(self):
         until(f"Docker on {self.name}", lambda: not self.attempt(f"docker inspect {BUSYBOX} || docker import --change 'ENV PATH=/bin' image.tar {BUSYBOX}").returncode)
 
-    def run_agent(self, command="quorate agent", flags="", variables=""):
+    def run_agent(self, command="quorate agent", flags="", variables="", pulls="prefer-cached"):
         self.wait_for_docker()
-        settings = f"--data-dir {HOME}/{self.name}/agent --runtime docker --image-pull-behavior prefer-cached --attribute name={self.name}"
+        settings = f"--data-dir {HOME}/{self.name}/agent --runtime docker --image-pull-behavior {pulls} --attribute name={self.name}"
         self.start(self.name, f"echo $$ >/run/agent.pid; exec env -i PATH=$PATH HOME={HOME}/{self.name} {variables} {command} {settings} {flags}")
 
     def stop_agent(self):

@@ -257,6 +257,33 @@ def faults():
     until("current backups", lambda: "are current" in operator.check_backups())
 
 
+def application_roll():
+    """The worker and the site exit if they cannot reach Redis and the database when they start."""
+    servers = three_servers()
+    operator = Operator()
+    office.sh("install -d -o 5432 backups")
+    operator.follow("A directory", {"/mnt/backups": f"{HOME}/backups"})
+    operator.follow("Start the database")
+    check = "timeout 5 redis-cli -h queue incr starts && pg_isready -h db"
+    common = {"image": DEBIAN, "init": True, "restart": "always", "networks": ["default", "pg"], "depends_on": ["queue"]}
+    services = {
+        "queue": {"image": DEBIAN, "restart": "always", "command": "redis-server --protected-mode no --appendonly yes --dir /data", "volumes": ["data:/data"]},
+        "worker": {**common, "command": ["sh", "-c", f"{check} && exec sleep 9999"], "deploy": {"replicas": 3}},
+        "web": {**common, "command": ["sh", "-c", f"{check} && exec python3 -m http.server -d /etc/apt 80"], "deploy": {"replicas": 2}, "ports": ["8080:80"]},
+    }
+    (HOME / "shop").mkdir()
+    (HOME / "shop/compose.yaml").write_text(json.dumps({"services": services, "volumes": {"data": {}}, "networks": {"pg": {"external": True}}}))
+    operator.sh("cd ../shop; quorate up")
+    operator.sh("quorate exec shop-queue -- redis-cli set kept yes")
+    began = time.time()
+    operator.machine.sh("quorate instance roll --hook patch", seconds=1200)
+    print(f"{time.time() - began:5.1f} s  the roll")
+    assert "COMPLETED: 3 of 3 done" in office.sh("quorate instance roll --status")
+    until("the site", lambda: all(office.page(f"{one.address}:8080") for one in servers))
+    until("three healthy replicas", lambda: is_whole("pg-db"), 300)
+    assert operator.sh("quorate exec shop-worker -- redis-cli -h queue get kept") == "yes"
+
+
 def use_bucket(operator):
     """Starts MinIO at the office, with a certificate that the replicas trust."""
     office.sh(f"""mkdir -p certs minio/backups; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=hq.example.com \
@@ -323,4 +350,4 @@ def guide():
 
 
 if __name__ == "__main__":
-    main({"faults": faults, "guide": guide})
+    main({"faults": faults, "guide": guide, "application_roll": application_roll})

@@ -193,7 +193,7 @@ class Procedure:
             try:
                 self.cluster.quorate(f"instance roll {action}")
             except CommandFailed as error:
-                action = "--resume" if "--resume" in str(error) else "--status" if "in progress" in str(error) else start
+                action = "--resume" if "--resume" in str(error) else "--status --wait" if "in progress" in str(error) else start
                 raise
 
         self.insist(attempt)

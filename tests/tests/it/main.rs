@@ -12,6 +12,7 @@ mod capacity;
 mod chaos;
 mod chaos_test;
 mod compatibility;
+mod compose;
 mod conformance;
 mod corpus;
 mod costly_input;

@@ -31,3 +31,8 @@ fn slow_postgresql_loses_no_acknowledged_row_in_faults_and_planned_work() {
 fn slow_the_postgresql_guide_brings_back_a_table_and_a_database() {
     check("sites/stateful_postgresql.py", "guide");
 }
+
+#[test]
+fn slow_a_roll_completes_with_a_site_a_worker_redis_and_postgresql() {
+    check("sites/stateful_postgresql.py", "application_roll");
+}

@@ -1,0 +1,88 @@
+"""A project on two machines: clients' addresses, host paths, schedules, and images that have run on data."""
+
+import json
+import socket
+import time
+
+from machines import BUSYBOX, HOME, OFFICE, Machine, found, main, office, token, until
+
+WEB = """mkdir -p /w/cgi-bin; printf '#!/bin/sh\\necho; echo $$REMOTE_ADDR $$HTTP_X_REAL_IP $$HTTP_X_FORWARDED_FOR' >/w/cgi-bin/who
+chmod +x /w/cgi-bin/who; exec httpd -f -p 0.0.0.0:80 -h /w"""
+
+
+def two_machines():
+    found(f"quorate init --advertise {OFFICE}")
+    machines = [Machine(name, has_nat=False) for name in ("one", "two")]
+    for machine in machines:
+        machine.run_agent(f"quorate join {token()}")
+    until("two agents", lambda: all(machine.is_connected() for machine in machines))
+    return machines
+
+
+def up(services, flags="", fails=False):
+    common = {"image": BUSYBOX, "init": True}
+    file = {"name": "shop", "services": {name: {**common, "labels": {"role": name}, **own} for name, own in services.items()}, "volumes": {"data": {}}}
+    (HOME / "compose.yaml").write_text(json.dumps(file))
+    return office.sh(f"quorate up --accept-risks {flags}", fails)
+
+
+def container(machine, role):
+    return machine.sh(f"docker ps -qf label=role={role}")
+
+
+def addresses():
+    machines = two_machines()
+    machines[1].sh("mkdir /run/media; touch /run/media/film")
+    domains = [{"host": "shop.test", "tls": False, "port": 80}, {"schedule": "0 3 * * 0", "command": ["sh", "-c", "echo $$WORD; exit 3"], "retries": 1}]
+    web = {"command": ["sh", "-c", WEB], "ports": ["8080:80", "8053:53/udp"], "volumes": ["/run/media:/media:ro"], "x-quorate": domains}
+    up({"web": {**web, "environment": {"WORD": "old"}}})
+    assert container(machines[1], "web") and not container(machines[0], "web")
+
+    echo = "import socket\ns = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 53))\nwhile True: client = s.recvfrom(9)[1]; s.sendto(client[0].encode(), client)"
+    (HOME / "echo.py").write_text(echo)
+    pid = machines[1].sh(f"docker inspect -f '{{{{.State.Pid}}}}' {container(machines[1], 'web')}")
+    machines[1].start("echo", f"exec nsenter -t {pid} -n python3 echo.py")
+
+    def datagram(machine):
+        with socket.socket(type=socket.SOCK_DGRAM) as client:
+            client.settimeout(1)
+            try:
+                client.sendto(b"x", (machine.address, 8053))
+                return client.recv(99).decode()
+            except OSError:
+                return None
+
+    for machine in machines:
+        def who(port, flags="", machine=machine):
+            return office.attempt(f"curl -fsm 2 {flags} http://{machine.address}:{port}/cgi-bin/who").stdout.split()
+
+        assert until("a connection", lambda: who(8080), 20) == [OFFICE]
+        assert until("a datagram", lambda machine=machine: datagram(machine), 20) == OFFICE
+        forged = "-H Host:shop.test -H X-Real-IP:10.0.0.1 -H X-Forwarded-For:10.0.0.1"
+        assert until("a request", lambda forged=forged: who(80, forged), 20)[1:] == [OFFICE, OFFICE]
+        assert machine.sh("curl -fsm 2 http://127.0.0.1:8080/cgi-bin/who")
+
+    up({"web": {**web, "environment": {"WORD": "new"}}})
+    office.sh("quorate rollback; quorate schedule run shop-web")
+    until("the run's failure", lambda: " FAILED " in office.sh("quorate schedule describe shop-web"))
+    until("two attempts of the restored version", lambda: office.sh("quorate logs").count(" old") == 2, 20)
+    office.sh("quorate down")
+    assert "shop-web" not in office.sh("quorate schedule ls")
+
+
+def newer_data():
+    machines = two_machines()
+    for machine in machines:
+        machine.sh("docker import --change 'ENV PATH=/bin NEWER=1' image.tar newer")
+    db = {"command": ["sh", "-c", '[ -z "$$NEWER" ] && exec sleep 999; sleep 1; exit 1'], "volumes": ["data:/data"], "restart": "always"}
+    up({"db": db})
+    assert "may have converted it" in up({"db": {**db, "image": "newer"}}, fails=True)
+    until("the failed deployment", lambda: "Deployment failed" in office.attempt("quorate status").stdout, 180)
+    time.sleep(5)
+    assert not any(container(machine, "db") for machine in machines)
+    office.sh("quorate rollback")
+    assert any(container(machine, "db") for machine in machines)
+
+
+if __name__ == "__main__":
+    main({"addresses": addresses, "newer_data": newer_data})

@@ -1,0 +1,18 @@
+//! Projects on several machines, and beside Docker Compose. The checks are in `clients/sites`.
+
+use crate::sites::check;
+
+#[test]
+fn a_project_sees_its_clients_finds_its_paths_and_runs_its_schedule() {
+    check("sites/compose.py", "addresses");
+}
+
+#[test]
+fn slow_no_old_image_returns_to_data_on_which_a_new_image_has_run() {
+    check("sites/compose.py", "newer_data");
+}
+
+#[test]
+fn slow_containers_see_what_they_see_under_docker_compose() {
+    check("sites/compose_differential.py", "differential");
+}
