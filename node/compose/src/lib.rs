@@ -23,6 +23,8 @@ mod files;
 pub mod handover;
 mod health;
 mod item;
+#[cfg(test)]
+mod lifecycle_tests;
 mod load;
 mod merge;
 mod mounts;

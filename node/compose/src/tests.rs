@@ -571,18 +571,6 @@ fn deploy_labels_are_merged_in_either_form() {
 }
 
 #[test]
-fn keys_that_are_partly_applied_get_notes() {
-    let text = "services: {web: {image: web, restart: 'on-failure:3', deploy: {labels: [a=b]}}}";
-    assert_eq!(
-        project(text, &[]).unwrap().notes.all(),
-        [
-            "services.web.deploy.labels: only Traefik's labels are read",
-            "services.web.restart: the limit on retries is not applied"
-        ]
-    );
-}
-
-#[test]
 fn contradictory_counts_and_unknown_references_are_errors() {
     for (text, why) in [
         (

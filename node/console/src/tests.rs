@@ -38,10 +38,10 @@ impl FakeApi {
         let responses = json!({
             "ListClusters": {"clusterArns": ["cluster/default", "cluster/team"]},
             "DescribeProjects": {"projects": [{
-                "name": "shop", "cluster": "team",
+                "name": "shop", "cluster": "team", "health": "FAILED",
                 "versions": [
                     {"number": 5, "status": "FAILED", "reason": MARKUP, "origin": origin}, {"number": 4, "status": "SUPERSEDED"},
-                    {"number": 3, "status": "APPLIED", "action": "down"}, {"number": 2, "status": "APPLIED"}, {"number": 1, "status": "APPLIED"},
+                    {"number": 3, "status": "FAILED"}, {"number": 2, "status": "APPLIED"}, {"number": 1, "status": "APPLIED"},
                 ],
                 "services": [{"name": "db", "family": "shop-db", "taskDefinition": "shop-db:1"}],
                 "volumes": [{"name": "data", "machine": "host-1", "sizeBytes": 2048}],
@@ -175,6 +175,15 @@ fn a_project_without_versions_cannot_be_rolled_back() {
         !api.shows("projects/shop", &["An earlier release"])
             .contains(ROLL_BACK)
     );
+    api.refuses(ROLL_BACK, "", "no earlier applied version");
+}
+
+#[test]
+fn no_version_from_before_a_down_is_offered() {
+    let mut api = FakeApi::new();
+    api.responses["DescribeProjects"]["projects"][0]["versions"][2] =
+        json!({"number": 3, "status": "APPLIED", "action": "down"});
+    assert!(!api.shows("projects/shop", &[]).contains(ROLL_BACK));
     api.refuses(ROLL_BACK, "", "no earlier applied version");
 }
 

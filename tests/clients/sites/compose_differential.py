@@ -16,6 +16,7 @@ import threading
 import time
 import urllib.parse
 import urllib.request
+from unittest.mock import ANY
 
 from machines import HOME, OFFICE, Machine, found, main, office, token, until
 
@@ -27,6 +28,7 @@ DIFFERENCES = {
     "container-files": ("web db worker once retry plain checked", [("keeps files", True, False)]),
     "start-first": ("web", [("overlaps", False, True)]),
     "default-restart": ("plain", [("starts", 0, 1), ("running", 0, 1)]),
+    "force-recreate": ("web db worker once retry plain", [("image", ANY, "forced")]),
     "unhealthy": ("checked", [("starts", 0, 1)]),
 }
 IMAGE = "localhost:5000/app:latest"
@@ -245,6 +247,7 @@ def differential():
         side.inside("checked", "rm /healthy")
     groups = steps(chance)
     chance.shuffle(groups)
+    groups.append([("move the tag", lambda side: side.move_tag("forced")), ("recreate", lambda side: side.up("--force-recreate"))])
     for name, step in (one for group in groups for one in group):
         for side in sides:
             step(side)

@@ -89,9 +89,11 @@ impl Dialer {
 
     /// Replaces the connection to the first address, whose node has stopped responding. The caller drops this future if the node recovers.
     ///
-    /// A node that still accepts connections is only busy, and is left no sooner than `silent_at`.
+    /// A node that still accepts connections is only busy, and is left no sooner than `silent_at`. A node that has refused
+    /// a connection is tried again with the others, because it may have restarted.
     pub(super) async fn replace_quiet(mut self, silent_at: Instant) -> Result<Opened, Status> {
         let quiet = self.addresses.pop_front().unwrap_or_default();
+        let mut is_busy = true;
         if self.spread.is_zero() {
             let others = async {
                 sleep(HEAD_START).await;
@@ -99,12 +101,14 @@ impl Dialer {
             };
             tokio::select! {
                 biased;
-                Ok(_) = self.connect.open(&quiet) => {}
+                answer = self.connect.open(&quiet) => is_busy = answer.is_ok(),
                 opened = others => return opened,
                 () = sleep_until(silent_at) => {}
             }
         }
-        sleep_until(silent_at).await;
+        if is_busy {
+            sleep_until(silent_at).await;
+        }
         sleep(crate::clock::up_to(self.spread)).await;
         self.addresses.push_back(quiet);
         self.dial().await
@@ -144,6 +148,19 @@ mod tests {
     async fn a_dead_node_costs_a_second_and_a_slow_line_gets_its_time() {
         assert_eq!(took_ms(dialer(["999000", "2"]).dial()).await, 1_002);
         assert_eq!(took_ms(dialer(["25000", "25000"]).dial()).await, 25_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_node_that_has_restarted_is_reached_before_the_limit_on_silence() {
+        let (began, mut dialer) = (Instant::now(), dialer(["1", "2"]));
+        dialer.connect = Connect::new(move |address: &str| {
+            let is_up = address == "1" && began.elapsed() > Duration::from_secs(1);
+            let wire = Wire::new(tower::service_fn(|_| async {
+                Err(Status::unimplemented(""))
+            }));
+            std::future::ready(is_up.then_some(wire).ok_or_else(|| Status::unavailable("")))
+        });
+        assert!(took_ms(dialer.replace_quiet(began + Duration::from_secs(19))).await < 5_000);
     }
 
     #[tokio::test(start_paused = true)]

@@ -248,7 +248,7 @@ fn a_task_that_stays_or_an_agent_that_never_reports_fails_the_roll() {
     );
     assert!(
         text(&api.own_ok("DescribeInstanceRoll", json!({}))["roll"]["reason"])
-            .ends_with("(family:web) to leave")
+            .contains("(family:web), which belongs to no service and has not ended")
     );
     api.observe(TestApi::id(&task), TaskStatus::Stopped, Some(0));
     api.own_ok("ResumeInstanceRoll", json!({}));

@@ -198,7 +198,7 @@ fn request(cx: &Context<'_>, invocation: &Invocation) -> Result<Input, Refusal> 
     // The old image must not run on data that a newer image has opened.
     let revision = service
         .completed
-        .filter(|_| !service.has_newer_data)
+        .filter(|id| !service.has_newer_data || service.primary().is_some_and(|it| it.id == *id))
         .and_then(|id| cx.state.revision(id));
     let revision = revision.ok_or_else(|| {
         Refusal::Deploying(format!(

@@ -1,12 +1,15 @@
 //! Updates a service when one of its tasks runs, ends or stops being healthy.
 
+use std::collections::BTreeSet;
+
 use quorate_resources::extensions::IMAGE_ID_LABEL;
+use quorate_resources::profile::PIN_LABEL;
 
 use super::{Applier, task_sets};
 use crate::StateVersion;
 use crate::restoration::Restoration;
 use crate::state::health::was_steady;
-use crate::state::{FinalExit, Service, StopCode, Task};
+use crate::state::{FinalExit, Service, StopCode, Task, TaskDefinition};
 
 impl Applier<'_> {
     /// Records that a service lost a task: the task is stopping, has ended or is no longer healthy.
@@ -56,6 +59,16 @@ impl Applier<'_> {
             if task.stop_code == Some(StopCode::EssentialContainerExited) {
                 self.count_exit(&mut service, task);
             }
+        } else if !was_stop_requested
+            && task.stop_code == Some(StopCode::TerminationNotice)
+            && task.started_at.is_some()
+            && self
+                .state
+                .profile_of(task)
+                .is_some_and(|it| it.restarts_max == Some(0))
+        {
+            // A reboot has interrupted work that must not run twice.
+            self.count_exit(&mut service, task);
         }
         self.count_loss(&mut service, task);
         self.put_service(service);
@@ -69,9 +82,13 @@ impl Applier<'_> {
     }
 
     /// Whether a run-once task finished successfully. A server also exits with 0 when its machine shuts down, so the exit does
-    /// not count after a reboot, or if the agent was disconnected in the meantime, unless the task must never be restarted.
+    /// not count after a reboot, or if the agent was disconnected in the meantime, unless a project's restart policy says so.
     fn has_completed(&self, service: &Service, task: &Task) -> bool {
         let (state, since) = (&*self.state, task.created_at);
+        let first = state
+            .definition(&task.definition)
+            .and_then(|it| it.features().containers.first());
+        let within_s = first.map_or(0, |it| it.extensions.completes_within);
         state.version() >= StateVersion::COMPOSE
             && task.replica.is_none()
             && (state.version() < StateVersion::NEIGHBOURS
@@ -84,19 +101,11 @@ impl Applier<'_> {
                 .eq([Some(0)])
             && service.spec.scheduling == crate::documents::Scheduling::Replica
             && service.primary().map(|it| it.id) == task.service.as_ref().map(|it| it.deployment)
-            && (state
-                .profile_of(task)
-                .is_some_and(|it| it.restarts_max == Some(0))
+            && (within_s == u32::MAX && state.profile_of(task).is_some()
                 || state
                     .instance(&task.instance)
                     .is_some_and(|it| it.is_reporting() && it.connection_changed_at <= since))
-            && state.definition(&task.definition).is_some_and(|it| {
-                self.now.since_ms(since) / 1000
-                    < it.features()
-                        .containers
-                        .first()
-                        .map_or(0, |first| first.extensions.completes_within.into())
-            })
+            && self.now.since_ms(since) / 1000 < within_s.into()
     }
 
     /// Whether the task comes from a restored backup. The original cluster may have stopped it after the backup.
@@ -126,28 +135,59 @@ impl Applier<'_> {
         });
     }
 
-    /// Records that a task has run on its service's data, if its images differ from those of the last completed deployment.
+    /// Records that a task has run on a service's data with other images than the service's last completed deployment has.
     pub(super) fn note_run_on_data(&mut self, task: &Task) {
         let state = &*self.state;
-        let Some(features) = state
+        let definition = state
             .profile_of(task)
-            .and(state.definition(&task.definition))
-            .map(|it| it.features())
+            .and(state.definition(&task.definition));
+        let Some(definition) = definition.filter(|it| !it.features().written_data.is_empty())
         else {
             return;
         };
-        let writes = features.sticky_volumes.len() > features.read_only_volumes.len()
-            || !features.local_data.is_empty();
-        if let Some(mut service) = self
-            .service_of(task)
-            .filter(|it| writes && !it.has_newer_data)
-            && self.has_other_images(&service, task) == Some(true)
-        {
+        let affected = match self.service_of(task) {
+            Some(own) => {
+                Vec::from_iter((self.has_other_images(&own, task) == Some(true)).then_some(own))
+            }
+            None => self.left_behind_by_job(task, definition),
+        };
+        for mut service in affected.into_iter().filter(|it| !it.has_newer_data) {
             service.has_newer_data = true;
             // A rollback that was planned before this report must not be applied.
             service.steps += 1;
             self.put_service(service);
         }
+    }
+
+    /// The services that share data with a job such as a migration, and that still run the image which the job had before.
+    fn left_behind_by_job(&self, task: &Task, job: &TaskDefinition) -> Vec<Service> {
+        let state = &*self.state;
+        let images = |of: &TaskDefinition| {
+            BTreeSet::from_iter(of.spec.containers.iter().map(|it| {
+                let label = |name| it.docker_labels.get(name).cloned();
+                (it.image.clone(), label(PIN_LABEL), label(IMAGE_ID_LABEL))
+            }))
+        };
+        let mut earlier = job.id.clone();
+        earlier.revision = earlier.revision.saturating_sub(1);
+        let replaced = &state.definition(&earlier).map(images).unwrap_or_default() - &images(job);
+        let is_left_behind = |service: &&Service| {
+            let completed = service
+                .completed
+                .and_then(|id| state.definition(&state.revision(id)?.spec.definition));
+            completed.is_some_and(|it| {
+                it.features().profile.is_some()
+                    && !it
+                        .features()
+                        .written_data
+                        .is_disjoint(&job.features().written_data)
+                    && !images(it).is_disjoint(&replaced)
+            })
+        };
+        let services = state
+            .services_in(&task.cluster)
+            .filter(|_| !replaced.is_empty());
+        services.filter(is_left_behind).cloned().collect()
     }
 
     /// Whether a container of the task runs another image than it did in the service's last completed deployment.

@@ -5,9 +5,34 @@ use super::{InstanceStatus, State, Task};
 use crate::documents::Scheduling;
 
 impl State {
-    /// Whether the task is its service's only task, and its data ties it to its instance.
+    /// Whether no task can take the place of a project's task: no active instance has its host paths, or its service has
+    /// reached its limit on restarts. A drain stops such a task whatever the service's minimum is.
+    pub(crate) fn is_stranded(&self, task: &Task) -> bool {
+        let service = self
+            .profile_of(task)
+            .and(task.service_key())
+            .and_then(|key| self.service(&key));
+        let Some(primary) = service.and_then(|it| it.primary()) else {
+            return false;
+        };
+        let definition = self.definition(&primary.definition);
+        let needs = definition
+            .map(|it| self.path_needs(&task.cluster, it))
+            .unwrap_or_default();
+        let mut active = self
+            .instances_in(&task.cluster)
+            .filter(|it| it.status == InstanceStatus::Active);
+        primary.final_exit.is_some()
+            || !needs.is_empty()
+                && !active.any(|instance| needs.iter().all(|it| it.is_met_by(instance)))
+    }
+
+    /// Whether the task is stranded, or is its service's only task and is tied to its instance by its data.
     #[must_use]
     pub fn cannot_move(&self, task: &Task) -> bool {
+        if self.is_stranded(task) {
+            return true;
+        }
         let service = task.service_key().and_then(|key| self.service(&key));
         service
             .zip(self.definition(&task.definition))

@@ -24,6 +24,9 @@ pub struct WantedPaths {
 pub struct FoundPaths {
     /// Every path that the agent has looked for.
     pub paths: BTreeMap<String, PathContent>,
+    /// The paths that did not exist at an earlier look. Docker may have created them for a task.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub once_absent: BTreeSet<String>,
 }
 
 impl Resource for WantedPaths {
@@ -124,6 +127,20 @@ impl State {
             PathContent::Filled
         };
         let need = |path: &String| {
+            // What the tasks themselves have created must not confine the other replicas. A single writer returns to its data anyway.
+            let is_written = definition
+                .features()
+                .local_data
+                .iter()
+                .any(|it| it == path.trim_end_matches('/'));
+            let counts = |of: &FoundPaths| match of.paths.get(path) {
+                Some(PathContent::Filled) if !is_written => true,
+                Some(PathContent::Filled | PathContent::Empty) => !of.once_absent.contains(path),
+                Some(PathContent::Absent) | None => false,
+            };
+            if !found.iter().any(|(_, it)| counts(it)) {
+                return None;
+            }
             let content =
                 |of: &FoundPaths| of.paths.get(path).copied().unwrap_or_default().min(enough);
             let best = found.iter().map(|(_, it)| content(it)).max()?;
@@ -131,7 +148,7 @@ impl State {
                 .iter()
                 .filter(|(_, it)| content(it) == best)
                 .map(|(id, _)| *id);
-            (best > PathContent::Absent).then(|| PathNeed {
+            Some(PathNeed {
                 path: path.clone(),
                 holders: holders.collect(),
             })

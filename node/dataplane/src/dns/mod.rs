@@ -1,6 +1,7 @@
 //! The DNS server: the names of services from the endpoint table, and every other name from the machine's resolver.
 
 mod aliases;
+mod backlog;
 mod forward;
 mod hosted;
 mod names;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::backlog::Backlog;
 use super::forward::{self, DATAGRAM_BYTES, Forwarder};
 use super::hosted::Directory;
 use super::names::Names;
@@ -30,6 +31,8 @@ const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Holds the bursts that the firewall allows several tasks to send at once.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
+/// The most datagrams that are read between two rounds of answers.
+const READS_MAX: usize = 1024;
 const UPSTREAM_PORT: u16 = 53;
 
 pub(crate) struct Server {
@@ -156,39 +159,44 @@ impl Server {
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>, mut stop: watch::Receiver<()>) {
         let (mut forwards, mut buffer) = (JoinSet::new(), vec![0; DATAGRAM_BYTES]);
         let shares = Shares::new(FORWARDS_MAX);
-        let mut is_stopping = false;
+        let (mut backlog, mut is_stopping) = (Backlog::default(), false);
         // Keep serving while forwards are pending: they hold the socket open, so the kernel still sends it a share of the queries.
-        while !(is_stopping && forwards.is_empty()) {
-            let (length, peer) = tokio::select! {
+        while !(is_stopping && forwards.is_empty() && backlog.is_empty()) {
+            tokio::select! {
                 biased;
                 Some(_) = forwards.join_next() => continue,
-                Ok(received) = socket.recv_from(&mut buffer) => received,
-                _ = stop.changed(), if !is_stopping => {
-                    is_stopping = true;
-                    continue;
-                }
-            };
-            if !self.is_client(peer) {
-                continue;
+                _ = stop.changed(), if !is_stopping => is_stopping = true,
+                // Yielding lets the runtime notice new datagrams.
+                () = tokio::task::yield_now(), if !backlog.is_empty() => {}
+                _ = socket.readable(), if backlog.is_empty() => {}
             }
-            let response = match self.decide(&buffer[..length], peer, Transport::Udp) {
-                Decision::Drop => None,
-                Decision::Forward(pending) if let Some(slot) = shares.take(peer.ip()) => {
-                    let (server, socket) = (Arc::clone(&self), Arc::clone(&socket));
-                    forwards.spawn(async move {
-                        let _slot = slot;
-                        socket
-                            .send_to(&server.forward(pending, Transport::Udp).await?, peer)
-                            .await
-                            .ok()
-                    });
-                    None
+            for _ in 0..READS_MAX {
+                match socket.try_recv_from(&mut buffer) {
+                    Ok((length, peer)) if self.is_client(peer) => {
+                        backlog.push(peer, &buffer[..length]);
+                    }
+                    Ok(_) => {}
+                    Err(_) => break,
                 }
-                Decision::Forward(pending) => pending.finish(None),
-                Decision::Respond(response) => Some(response),
-            };
-            if let Some(response) = response {
-                drop(socket.send_to(&response, peer).await);
+            }
+            for (peer, query) in backlog.next_round() {
+                let response = match self.decide(&query, peer, Transport::Udp) {
+                    Decision::Drop => None,
+                    Decision::Forward(pending) if let Some(slot) = shares.take(peer.ip()) => {
+                        let (server, socket) = (Arc::clone(&self), Arc::clone(&socket));
+                        forwards.spawn(async move {
+                            let _slot = slot;
+                            let response = server.forward(pending, Transport::Udp).await?;
+                            socket.send_to(&response, peer).await.ok()
+                        });
+                        None
+                    }
+                    Decision::Forward(pending) => pending.finish(None),
+                    Decision::Respond(response) => Some(response),
+                };
+                if let Some(response) = response {
+                    drop(socket.send_to(&response, peer).await);
+                }
             }
         }
     }

@@ -47,6 +47,22 @@ async fn idle(timer: &StreamTimer) {
     }
 }
 
+/// Returns once a client has sent nothing of its body for `limit`, although the target may stay silent without a limit.
+async fn stalled(upload: Option<&Arc<Upload>>, timer: &StreamTimer, limit: Duration) {
+    let Some((upload, (activity, _))) = upload
+        .zip(timer.as_ref())
+        .filter(|(_, it)| it.1.is_zero() && !limit.is_zero())
+    else {
+        return pending().await;
+    };
+    loop {
+        Box::pin(activity.idle_for(limit)).await;
+        if upload.is_waiting_for_client() {
+            return;
+        }
+    }
+}
+
 /// The body of a response. The target stays leased until it is dropped.
 pub(super) struct Reply {
     /// A clone of `Activity::requests`, which counts the request as in flight until the body is dropped.
@@ -187,6 +203,7 @@ pub(super) async fn forward(
         answered = attempts.send(head, body.unwrap_or_default()) => Some(answered),
         () = client.timed_out.notified() => None,
         () = idle(&timer) => None,
+        () = stalled(upload, &timer, frontend.idle_limit), if !settings.is_http2 => None,
         () = request_timeout(upload, frontend.request_limit), if !frontend.request_limit.is_zero() => None,
     };
     let (mut response, exchange) = match answered {
@@ -201,9 +218,8 @@ pub(super) async fn forward(
             return Ok(own(frontend, StatusCode::GATEWAY_TIMEOUT));
         }
     };
-    let status = response.status();
+    let (status, headers) = (response.status(), response.headers_mut());
     count_response(frontend, group, status, began.elapsed());
-    let headers = response.headers_mut();
     let upgrade =
         upgrade.map(|(upgrade, asked)| (upgrade, headers.get(UPGRADE).cloned().unwrap_or(asked)));
     headers::remove_hop_by_hop(headers);

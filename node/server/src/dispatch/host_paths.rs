@@ -20,6 +20,7 @@ pub(super) fn exchange(
     let mut found = known.clone();
     // An agent that has just started has not looked yet, so a path that it does not mention keeps its record.
     found.paths.retain(|path, _| wanted.contains(path));
+    found.once_absent.retain(|path| wanted.contains(path));
     for one in report.iter().filter(|it| wanted.contains(&it.path)) {
         let content = match (one.exists, one.is_empty) {
             (false, _) => PathContent::Absent,
@@ -27,6 +28,9 @@ pub(super) fn exchange(
             (true, false) => PathContent::Filled,
         };
         found.paths.insert(one.path.clone(), content);
+        found
+            .once_absent
+            .extend((!one.exists).then(|| one.path.clone()));
     }
     let command = (found != known).then(|| {
         let record =

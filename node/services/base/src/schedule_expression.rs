@@ -176,7 +176,7 @@ fn crontab(text: &str, zone: TimeZone) -> Result<Expression, String> {
             return Err(format!("the {name} field cannot be {field:?}"));
         }
     }
-    let is_hourly = fields[1] == "*";
+    let is_hourly = fields[..2].iter().any(|it| it.starts_with('*'));
     Ok(Expression::Cron {
         cron: Box::new(
             parser

@@ -100,6 +100,7 @@ fn service(name: &str, mut container: Value) -> Value {
     let family = format!("{PROJECT}-{name}");
     container["name"] = name.into();
     container["memory"] = 8.into();
+    container["dockerLabels"]["quorate.profile"] = "{}".into();
     container["healthCheck"] = json!({"command": ["CMD", "well"]});
     json!({
         "name": name, "family": family, "replicas": 1, "setsReplicas": true, "networks": {NETWORK: [name]},

@@ -1,5 +1,6 @@
 //! Projects, from a specification to running tasks. The real controller and scheduler run, and the agent is simulated.
 
+mod digests;
 mod experiments;
 mod guards;
 mod lifecycle;

@@ -2,7 +2,7 @@
 //! refused or not applied, and the members that are passed to agents as JSON.
 //!
 //! Features are derived from the stored document and are not replicated, so they also cover definitions that an older release registered.
-//! `apply` reads `completes_within`, `read_only_volumes`, `local_data` and `profile`, so a change to how those are derived needs a new
+//! `apply` reads `completes_within`, `read_only_volumes`, `local_data`, `written_data` and `profile`, so a change to how those are derived needs a new
 //! state version.
 //! Only the leader's decisions and the responses of the API may use the other features.
 
@@ -108,6 +108,8 @@ pub struct Features {
     pub is_confined: bool,
     /// Set for a task of `quorate up` or `quorate launch`.
     pub profile: Option<Profile>,
+    /// The lasting volumes and the host paths to which a container can write, wherever their data is.
+    pub written_data: BTreeSet<String>,
     /// Members that a task runs without, each with the attribute of an agent that applies it, if there is one.
     best_effort: BTreeMap<String, Option<&'static str>>,
 }
@@ -177,6 +179,7 @@ impl Features {
         {
             features.local_data = local_data(document);
         }
+        features.written_data = super::mounts::written_data(document);
         let sticky = features.sticky_volumes.iter();
         let read_only = sticky.filter(|name| is_read_only(containers, name));
         features.read_only_volumes = read_only.cloned().collect();

@@ -48,6 +48,20 @@ pub fn local_data(document: &Map<String, Value>) -> Vec<String> {
         .collect()
 }
 
+/// The places of [`local_data`], and the shared Docker volumes elsewhere to which a container can write.
+pub(super) fn written_data(document: &Map<String, Value>) -> BTreeSet<String> {
+    let containers = items(document.get("containerDefinitions"));
+    let volumes = mounted_volumes(document).into_iter();
+    let shared = volumes.filter(|it| it["dockerVolumeConfiguration"]["scope"] == "shared");
+    let names = shared
+        .filter_map(|it| it["name"].as_str())
+        .filter(|name| !is_read_only(containers, name));
+    names
+        .map(|name| format!("the Docker volume {name}"))
+        .chain(local_data(document))
+        .collect()
+}
+
 /// The volumes that some container mounts. Others have no effect.
 pub(super) fn mounted_volumes(document: &Map<String, Value>) -> Vec<&Value> {
     let containers = items(document.get("containerDefinitions")).iter();

@@ -33,11 +33,26 @@ pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: 
     replace(service_view, plan, short, &mut healthy, |task| {
         kept == Some(task.id)
     });
+    stop_stranded(service_view, plan);
     if kept.is_none() {
         report_if_blocked(service_view, plan, short, surplus);
     }
     plan.look_at(service_view.next_health_change());
     balance::begin(service_view, plan, mint);
+}
+
+/// Stops the draining tasks that would wait in vain for a replacement.
+fn stop_stranded(service_view: &ServiceView<'_>, plan: &mut Plan) {
+    let state = service_view.state;
+    for one in &service_view.members {
+        if one.role == TaskRole::Draining
+            && !plan.is_stopping(&one.task.id)
+            && state.is_stranded(one.task)
+            && state.awaited_before_drain_of(one.task).is_none()
+        {
+            plan.stop(service_view, one);
+        }
+    }
 }
 
 /// The service's task that keeps running on its draining instance, because it cannot move and other tasks have not left yet.

@@ -123,7 +123,30 @@ impl<'a> Pass<'a> {
         hex::encode(Sha256::digest(definition.to_string()))
     }
 
-    /// The host name that a service with data had before host names were lasting. Its data may be in a directory of that name.
+    /// Records the host names that must outlast the upgrade. They are forgotten once the project has no volumes.
+    pub(super) fn keep_host_names(&mut self) {
+        if self.project.volumes.is_empty() {
+            self.project.host_names.clear();
+        }
+        for service in self.selected() {
+            let name = self.former_host_name(service);
+            self.project
+                .host_names
+                .extend(name.map(|it| (service.family.clone(), it)));
+        }
+    }
+
+    fn set_kept_host_name(&self, service: &Service, definition: &mut Value) {
+        let mut containers = items(&definition["containerDefinitions"]).iter();
+        if let Some(name) = self.project.host_names.get(&service.family)
+            && service.profile().is_some()
+            && containers.all(|it| it["hostname"].is_null())
+        {
+            definition["containerDefinitions"][0]["hostname"] = name.as_str().into();
+        }
+    }
+
+    /// The host name of a service with data, if that name is not a lasting one.
     fn former_host_name(&self, service: &Service) -> Option<String> {
         let state = self.steps.cx.state;
         let running = self.current_definition(service)?;
@@ -155,12 +178,10 @@ impl<'a> Pass<'a> {
         let of_file = |it: &Service| {
             let mut definition = it.definition.clone();
             set_seeds(&mut definition, &self.specification.directories, &running);
+            self.set_kept_host_name(it, &mut definition);
             normalized(cx, &definition)
         };
         let mut definition = of_file(service)?;
-        if let Some(name) = self.former_host_name(service) {
-            definition["containerDefinitions"][0]["hostname"] = name.into();
-        }
         let mut earlier = Vec::from_iter(
             self.earlier(&service.family)
                 .into_iter()

@@ -201,6 +201,7 @@ impl<'a> Pass<'a> {
             return self.claim_network();
         }
         self.await_running_jobs()?;
+        self.keep_host_names();
         self.await_paths()?;
         self.ensure_pins()?;
         self.claim_network()?;

@@ -53,6 +53,9 @@ pub struct Project {
     /// The schedules that the project has created, each with the family of its service.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) schedules: BTreeMap<String, String>,
+    /// The host names that services with data had before host names were lasting, by family. The data may be in a directory of that name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) host_names: BTreeMap<String, String>,
 }
 
 /// A part of a project's row.
@@ -207,6 +210,7 @@ impl Project {
             retired_groups: BTreeSet::new(),
             completed_jobs: BTreeMap::new(),
             without_breaker: BTreeSet::new(),
+            host_names: BTreeMap::new(),
             schedules: BTreeMap::new(),
         }
     }

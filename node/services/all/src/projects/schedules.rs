@@ -1,5 +1,7 @@
 //! The schedules of a project's services. Each run uses the version that its service runs at that moment.
 
+use std::collections::BTreeSet;
+
 use quorate_responses::admin::{DEFAULT_SCHEDULER_ROLE, TaskScheduleRequest, scheduler_role};
 use quorate_responses::project::{Schedule, Service};
 use quorate_services_automation::scheduler::schedules;
@@ -137,13 +139,23 @@ impl Pass<'_> {
 
     /// A schedule does later what its submitter could do now with RunTask, so it needs no further permission.
     fn check_may_run(&self, service: &Service, request: &TaskScheduleRequest) -> Flow {
-        let definition = self
+        // Runs use the last completed deployment, which may have more rights than the version that is submitted.
+        let state = self.steps.cx.state;
+        let deployed = self
             .existing(service)
-            .and_then(|it| it.primary())
-            .map(|it| it.definition.to_string());
-        let body = json!({"cluster": self.project.cluster, "taskDefinition": definition.unwrap_or_else(|| service.family.clone()), "overrides": request.overrides});
-        let (operation, input) = crate::steps::parse("ecs:RunTask", &body)?;
-        self.steps.authorize(operation, &input)?;
+            .into_iter()
+            .flat_map(|it| it.deployments.iter().map(|it| it.id).chain(it.completed));
+        let mut definitions = BTreeSet::from_iter(
+            deployed.filter_map(|id| Some(state.revision(id)?.spec.definition.to_string())),
+        );
+        if definitions.is_empty() {
+            definitions.insert(service.family.clone());
+        }
+        for definition in definitions {
+            let body = json!({"cluster": self.project.cluster, "taskDefinition": definition, "overrides": request.overrides});
+            let (operation, input) = crate::steps::parse("ecs:RunTask", &body)?;
+            self.steps.authorize(operation, &input)?;
+        }
         Ok(())
     }
 

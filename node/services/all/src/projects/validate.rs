@@ -28,6 +28,27 @@ const NETWORKS_MAX: usize = 100;
 const SCHEDULES_MAX: usize = 100;
 /// Every heartbeat of the cluster's agents repeats the host paths.
 const PATHS_MAX: usize = 100;
+const PATHS_BYTES_MAX: usize = 8 << 10;
+
+/// The paths that agents will look for. Each must be mounted, because only a mount is checked against the submitter's permissions.
+fn host_paths(services: &[Service]) -> Result<BTreeSet<String>, Exception> {
+    let paths = BTreeSet::from_iter(
+        services
+            .iter()
+            .filter_map(Service::profile)
+            .flat_map(|it| it.paths),
+    );
+    let volumes = services
+        .iter()
+        .flat_map(|it| quorate_services_base::json::items(&it.definition["volumes"]));
+    let mounted = BTreeSet::from_iter(volumes.filter_map(|it| it["host"]["sourcePath"].as_str()));
+    match paths.iter().find(|it| !mounted.contains(it.as_str())) {
+        Some(path) => Err(invalid(format!(
+            "No service mounts the host path {path:.256}."
+        ))),
+        None => Ok(paths),
+    }
+}
 
 pub(super) fn names(name: &str, written_name: &str) -> Result<(), Exception> {
     let is_plain = |text: &str, others: &str| {
@@ -62,6 +83,7 @@ pub(super) fn size(specification: &Specification) -> Result<(), Exception> {
         ORIGIN_BYTES_MAX,
     )?;
     let services = &specification.services;
+    let paths = host_paths(services)?;
     let counts = [
         ("services", services.len(), SERVICES_MAX),
         (
@@ -79,16 +101,11 @@ pub(super) fn size(specification: &Specification) -> Result<(), Exception> {
             services.iter().map(|it| it.schedules.len()).sum(),
             SCHEDULES_MAX,
         ),
+        ("host paths", paths.len(), PATHS_MAX),
         (
-            "host paths",
-            BTreeSet::from_iter(
-                services
-                    .iter()
-                    .filter_map(Service::profile)
-                    .flat_map(|it| it.paths),
-            )
-            .len(),
-            PATHS_MAX,
+            "bytes of host paths",
+            paths.iter().map(String::len).sum(),
+            PATHS_BYTES_MAX,
         ),
         ("networks", specification.networks.len(), NETWORKS_MAX),
     ];

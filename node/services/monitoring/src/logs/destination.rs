@@ -26,6 +26,15 @@ pub struct Destination {
 /// The log group does not exist yet. This command creates it.
 pub struct MissingGroup(pub Box<Command>);
 
+/// The service among whose output the task's output is listed. The run of a service's schedule counts for that service.
+fn service_of(task: &Task) -> &str {
+    let family = task.definition.family.as_str();
+    let mut tags = task.tags.iter();
+    let is_its_run = tags.any(|it| it.key == "quorate:service" && it.value == family);
+    let of_run = if is_its_run { family } else { "" };
+    task.service.as_ref().map_or(of_run, |it| it.name.as_str())
+}
+
 impl Destination {
     /// The destination for output that `instance` attributes to `claimed`. `is_first` marks the container's first block. `unique`
     /// must differ between calls.
@@ -44,11 +53,7 @@ impl Destination {
             .to_string();
         // If the task is no longer in the state, keep the agent's labels. If the task belongs to another instance, drop them.
         let is_labelled = own.is_some() || known.is_none();
-        let service = own.map_or(claimed.service.as_str(), |task| {
-            task.service
-                .as_ref()
-                .map_or("", |member| member.name.as_str())
-        });
+        let service = own.map_or(claimed.service.as_str(), service_of);
         let label = |text: &str| {
             if is_labelled {
                 shortened(text)
