@@ -53,7 +53,18 @@ fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
 /// for the services that share its volumes, so their paths count too.
 fn list_paths(services: &mut [Service]) {
     let volumes = Vec::from_iter(services.iter().map(sticky_volumes));
-    let paths = Vec::from_iter(services.iter().map(host_paths));
+    // Devices and sockets exist only on some machines, although they hold no data.
+    let is_needed = |(path, _): &(PathBuf, bool)| {
+        may_hold_data(path)
+            || ["/dev", "/run", "/var/run"]
+                .iter()
+                .any(|it| path.starts_with(it))
+    };
+    let paths = Vec::from_iter(
+        services
+            .iter()
+            .map(|it| Vec::from_iter(mounted_paths(it).filter(is_needed))),
+    );
     for (place, service) in services
         .iter_mut()
         .enumerate()
@@ -76,23 +87,33 @@ fn list_paths(services: &mut [Service]) {
 
 /// Returns the host paths that the service mounts, each with whether it is writable. System paths that every machine has are excluded.
 fn host_paths(service: &Service) -> Vec<(PathBuf, bool)> {
+    mounted_paths(service)
+        .filter(|it| may_hold_data(&it.0))
+        .collect()
+}
+
+fn may_hold_data(path: &std::path::Path) -> bool {
+    let is_socket_directory = path.parent().is_some_and(|it| it.ends_with("run"))
+        && path.extension().is_none()
+        && !path.ends_with("dbus")
+        && !path.ends_with("udev");
+    is_socket_directory || path.parent().is_some() && !is_system_path(path)
+}
+
+/// Every host path that the service mounts, and whether it can write there.
+fn mounted_paths(service: &Service) -> impl Iterator<Item = (PathBuf, bool)> {
     let points = list(&service.definition, "/containerDefinitions")
         .iter()
         .flat_map(|it| list(it, "/mountPoints"));
-    points
-        .filter_map(|point| {
-            let volume = list(&service.definition, "/volumes")
-                .iter()
-                .find(|it| it["name"] == point["sourceVolume"])?;
-            let path = PathBuf::from(volume["host"]["sourcePath"].as_str()?);
-            let is_socket_directory = path.parent().is_some_and(|it| it.ends_with("run"))
-                && path.extension().is_none()
-                && !path.ends_with("dbus")
-                && !path.ends_with("udev");
-            (is_socket_directory || path.parent().is_some() && !is_system_path(&path))
-                .then(|| (path, point["readOnly"] != true))
-        })
-        .collect()
+    points.filter_map(|point| {
+        let volume = list(&service.definition, "/volumes")
+            .iter()
+            .find(|it| it["name"] == point["sourceVolume"])?;
+        Some((
+            volume["host"]["sourcePath"].as_str()?.into(),
+            point["readOnly"] != true,
+        ))
+    })
 }
 
 /// Sets `has_host_data` on services that share a host path to which at least one of them writes, so that they run together.

@@ -64,8 +64,22 @@ fn a_schedule_without_a_command_takes_the_place_of_the_replicas() {
     for keys in [
         "x-quorate: [{host: a.test, port: 80}, {schedule: '@daily'}]",
         "x-quorate: {schedule: '@daily', timezone: UTC}",
+        "ports: ['80:80'], x-quorate: {schedule: '@daily'}",
         "x-quorate: [{schedule: '@daily'}, {schedule: '@hourly'}]",
     ] {
         assert!(service(keys).is_err(), "{keys}");
     }
+}
+
+#[test]
+fn a_service_needs_its_files_and_devices_but_not_the_time_zone() {
+    let mounts = ["/srv/a", "/run/a.conf", "/dev/ttyUSB0", "/etc/localtime"]
+        .map(|it| format!("'{it}:/x{it}:ro'"));
+    let profile = service(&format!("volumes: [{}]", mounts.join(", ")))
+        .unwrap()
+        .profile();
+    assert_eq!(
+        Vec::from_iter(profile.unwrap().paths),
+        ["/dev/ttyUSB0", "/run/a.conf", "/srv/a"]
+    );
 }

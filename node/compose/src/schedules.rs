@@ -20,7 +20,12 @@ const NAME_MAX: usize = 64;
 
 impl Reader {
     /// Takes the entries that have `schedule` out of `declared`, and leaves the domains.
-    pub(super) fn schedules(&mut self, declared: &mut Item, service: &mut Service) -> Result<()> {
+    pub(super) fn schedules(
+        &mut self,
+        declared: &mut Item,
+        item: &Item,
+        service: &mut Service,
+    ) -> Result<()> {
         let is_schedule = |it: &Value| it.get("schedule").is_some();
         for entry in declared
             .clone()
@@ -49,9 +54,10 @@ impl Reader {
         }
         if service.is_scheduled_only() {
             if service.sets_replicas && service.replicas > Some(0)
+                || item.value["ports"].get(0).is_some()
                 || !declared.clone().items().is_empty()
             {
-                return Err(declared.error("a service with replicas or a domain keeps running, so its schedule needs a `command`"));
+                return Err(declared.error("a service with replicas, ports or a domain keeps running, so its schedule needs a `command`"));
             }
             (service.replicas, service.sets_replicas) = (Some(0), true);
         }

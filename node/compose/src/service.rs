@@ -184,7 +184,7 @@ impl Reader {
         let is_stateful = container["dockerLabels"][stateful::LABEL] == "true";
         let has_own_volumes = service.is_single() || is_stateful;
         let mut declared = item.take(domains::KEY);
-        self.schedules(&mut declared, &mut service)?;
+        self.schedules(&mut declared, &item, &mut service)?;
         let site = domains::Site::read(name, declared, &mut item, &deploy, &container);
         container["healthCheck"] = self.health_check(item.take("healthcheck"), is_awaited)?;
         let (cpu, mounts) = (

@@ -1,6 +1,7 @@
 """A project on two machines: clients' addresses, host paths, schedules, and images that have run on data."""
 
 import json
+import re
 import socket
 import time
 
@@ -62,6 +63,15 @@ def addresses():
         assert until("a request", lambda forged=forged: who(80, forged), 20)[1:] == [OFFICE, OFFICE]
         assert machine.sh("curl -fsm 2 http://127.0.0.1:8080/cgi-bin/who")
 
+    with socket.create_connection((machines[0].address, 8080), timeout=10) as held:
+        time.sleep(0.5)
+        machines[1].stop_agent()
+        machines[1].sh("nft flush ruleset")
+        held.sendall(b"GET /cgi-bin/who HTTP/1.0\r\n\r\n")
+        assert OFFICE.encode() in held.makefile("rb").read()
+    machines[1].run_agent()
+    until("the agent", machines[1].is_connected)
+
     up({"web": {**web, "environment": {"WORD": "new"}}})
     office.sh("quorate rollback; quorate schedule run shop-web")
     until("the run's failure", lambda: " FAILED " in office.sh("quorate schedule describe shop-web"))
@@ -74,14 +84,22 @@ def newer_data():
     machines = two_machines()
     for machine in machines:
         machine.sh("docker import --change 'ENV PATH=/bin NEWER=1' image.tar newer")
-    db = {"command": ["sh", "-c", '[ -z "$$NEWER" ] && exec sleep 999; sleep 1; exit 1'], "volumes": ["data:/data"], "restart": "always"}
+    script = 'touch /data/rows; [ -z "$$NEWER" ] && exec sleep 999; touch /data/converted; sleep 1; exit 1'
+    db = {"command": ["sh", "-c", script], "volumes": ["data:/data"], "restart": "always"}
     up({"db": db})
+
+    def back_up():
+        until("a backup", lambda: not office.attempt("quorate volume backup shop_data").returncode)
+
+    back_up()
     assert "may have converted it" in up({"db": {**db, "image": "newer"}}, fails=True)
     until("the failed deployment", lambda: "Deployment failed" in office.attempt("quorate status").stdout, 180)
     time.sleep(5)
     assert not any(container(machine, "db") for machine in machines)
-    office.sh("quorate rollback")
-    assert any(container(machine, "db") for machine in machines)
+    back_up()
+    earlier = re.search(r"add --backup (\w+)", office.sh("quorate volume restore shop_data", fails=True))[1]
+    office.sh(f"quorate volume restore shop_data --backup {earlier}; quorate rollback")
+    assert office.sh("quorate exec db ls /data") == "rows"
 
 
 if __name__ == "__main__":

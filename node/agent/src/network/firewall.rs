@@ -20,14 +20,13 @@ use super::boundaries::{self, RuleSet};
 use super::drains::Drains;
 use super::matches::{PortSide, list, peers, ports, set_name};
 use super::names::{OVERLAY, VETH_PREFIX, table_name};
-use super::netlink::REPLY_MARK;
 use super::perimeter::{self, Perimeter};
 use super::probe::probe_address;
 use super::resets::RESET_MARK;
 use super::translations::{self, Translations};
 
 /// The bit in a connection's mark which says that the proxy has opened the connection from its client's address.
-const CLIENT_CONNECTION: u32 = 0x400;
+pub(super) const CLIENT_CONNECTION: u32 = 0x400;
 /// The DNS queries that one task may send each second. AWS allows 1,024.
 const DNS_QUERIES_PER_S: u32 = 2000;
 
@@ -346,7 +345,6 @@ impl Firewall {
                 "ip daddr {gateway} udp dport {{ 53, {DNS_PORT} }} update @dns_clients {{ ip saddr limit rate over {DNS_QUERIES_PER_S}/second burst {DNS_QUERIES_PER_S} packets }} drop"
             ),
             format!("iifname != {veth} accept"),
-            format!("ct mark & {CLIENT_CONNECTION} != 0 meta mark set {REPLY_MARK}"),
             "ct state established,related accept".to_owned(),
             format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 accept"),
             format!(

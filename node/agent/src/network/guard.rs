@@ -20,8 +20,10 @@ use sha2::{Digest as _, Sha256};
 use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, sleep};
 
+use super::firewall::CLIENT_CONNECTION;
 use super::names::{GUARD_SUFFIX, VETH_PREFIX, table_name};
 use super::netfilter;
+use super::netlink::REPLY_MARK;
 use super::perimeter::SEEN_MARK;
 use crate::config::PortRange;
 
@@ -73,6 +75,10 @@ impl Guard {
         )];
         let mut commands = chain(&format!("ip {name}"), "prerouting", &arriving);
         commands.extend(chain(&format!("ip {name}"), "output", &leaving));
+        // This rule is here so that a flush does not send a task's replies past the proxy, which would reset their connections.
+        commands.push(format!(
+            "insert rule ip {name} on_prerouting iifname {veth} ct mark & {CLIENT_CONNECTION} != 0 meta mark set {REPLY_MARK}"
+        ));
         if has_ipv6 {
             commands.push(format!("add table ip6 {name} {{ flags owner; }}"));
             commands.extend(chain(&format!("ip6 {name}"), "prerouting", &[ports]));

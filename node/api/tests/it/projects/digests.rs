@@ -1,4 +1,4 @@
-//! A project keeps the digests of its images.
+//! A project keeps the digests of its images, and keeps its data usable.
 
 use quorate_api::records::{Changes, Record};
 use quorate_core::state::ImagePin;
@@ -69,15 +69,19 @@ fn only_a_requested_pull_changes_a_digest_and_a_rollback_undoes_it() {
 fn a_job_with_a_new_image_keeps_the_old_image_off_the_data_that_it_shares() {
     let project = |image: &str| {
         let container = json!({"image": image, "dockerLabels": {"quorate.profile": "{}"}, "mountPoints": [{"sourceVolume": "data", "containerPath": "/data"}]});
-        let job = with(
-            service("migrate", &container),
-            "awaited",
-            json!("completed"),
-        );
+        let [job, app] = ["migrate", "app"].map(|name| {
+            let mut one = service(name, &container);
+            one["definition"]["volumes"][0]["dockerVolumeConfiguration"] =
+                json!({"scope": "shared", "autoprovision": true, "driverOpts": {"type": "nfs"}});
+            one
+        });
         let needs = json!([{"name": "migrate", "condition": "completed", "isRequired": true}]);
         up(
             "/shop",
-            &[job, with(service("app", &container), "dependsOn", needs)],
+            &[
+                with(job, "awaited", json!("completed")),
+                with(app, "dependsOn", needs),
+            ],
         )
     };
     let mut site = Site::new();
@@ -94,4 +98,25 @@ fn a_job_with_a_new_image_keeps_the_old_image_off_the_data_that_it_shares() {
     site.holds_jobs = false;
     site.settle();
     assert!(!site.service("app").unwrap().has_newer_data);
+}
+
+#[test]
+fn a_service_with_data_keeps_the_host_name_that_it_had_before_the_upgrade() {
+    let mut db = database("db", "data", "/data");
+    let mut site = Site::new();
+    site.apply(&up("/shop", &[db.clone()]));
+    let address = site.api.state.tasks().find_map(Task::address).unwrap();
+    let name = format!("ip-{}", address.to_string().replace('.', "-"));
+    db["definition"]["containerDefinitions"][0]["dockerLabels"] = json!({"quorate.profile": "{}"});
+    let upgraded = up("/shop", &[db]);
+    for steps in [
+        vec![upgraded.clone()],
+        vec![down(), with(upgraded, "reset", json!(true))],
+    ] {
+        steps.iter().for_each(|it| drop(site.apply(it)));
+        assert_eq!(
+            site.definition("db")["containerDefinitions"][0]["hostname"],
+            name
+        );
+    }
 }

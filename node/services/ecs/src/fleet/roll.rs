@@ -145,6 +145,8 @@ fn why_it_stays(state: &State, task: &Task, now: Millis) -> String {
         .filter(|it| it.failed_in_row > 0 || it.has_given_up());
     if task.is_protected(now) {
         "which is protected from being stopped".to_owned()
+    } else if state.cannot_move(task) {
+        "which cannot move, and stops last".to_owned()
     } else if task.replica.is_some() {
         "which stops only while all other replicas are healthy".to_owned()
     } else if failed.is_some() {

@@ -140,6 +140,12 @@ impl Volume {
         if let Some(last) = self.backups.iter_mut().rfind(|it| !it.is_of_other_cluster) {
             let is_emptied = is_suddenly_empty(last.saved.bytes, backup.saved.bytes);
             last.is_pinned |= is_other_copy;
+            // The old image may need this backup.
+            if backup.is_of_newer_image && !last.is_of_newer_image {
+                last.kept_until = last
+                    .kept_until
+                    .max(Some(backup.started_at.plus_ms(GRACE_MS)));
+            }
             if is_emptied {
                 let warning = format!(
                     "The volume shrank from {} to {} bytes after backup {}. {KEPT}",
@@ -156,6 +162,8 @@ impl Volume {
 
 /// Adds the job's backup to each of its volumes, whose `rows` are in the job's order, and expires the backups that the policy no longer keeps.
 pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volume>]) {
+    let users = Users::of(state, &job.cluster);
+    let is_of_newer_image = job.volumes.iter().any(|it| users.has_newer_data(&it.name));
     for (at, (row, volume)) in rows.iter_mut().zip(&job.volumes).enumerate() {
         // A backup that began before a reboot and has ended after it is no sign of a rollback.
         let holder = state.volume_holder(&job.cluster, &volume.name);
@@ -174,6 +182,7 @@ pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volu
             consistency: job.consistency(),
             saved: volume.saved.clone(),
             is_of_companion: at > 0,
+            is_of_newer_image,
             is_by_default: job.options.is_by_default,
             ..Backup::default()
         };

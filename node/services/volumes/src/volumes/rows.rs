@@ -154,6 +154,9 @@ pub struct Backup {
     /// The backup does not expire before this time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kept_until: Option<Millis>,
+    /// Whether a new image had run on the data, and its deployment had not completed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_of_newer_image: bool,
     /// Whether the backup has expired in an ancestor's repository, and waits for the job that deletes it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_expired: bool,

@@ -252,9 +252,21 @@ impl Order {
             name,
             &row,
             self.kind == JobKind::Recover,
-        )
-        .map(|it| it.id.clone());
-        newest.ok_or_else(|| {
+        );
+        if let Some(newest) = newest.filter(|it| {
+            it.is_of_newer_image && self.kind == JobKind::Restore && users.has_newer_data(name)
+        }) {
+            let before = row.data.history().rfind(|it| !it.is_of_newer_image);
+            let choice = before.map_or_else(
+                || "There is no backup from before that".to_owned(),
+                |it| format!("For the data from before that, add --backup {}", it.id),
+            );
+            return Err(refused(format!(
+                "the newest backup, {}, was made after a new image had run on the volume. {choice}",
+                newest.id
+            )));
+        }
+        newest.map(|it| it.id.clone()).ok_or_else(|| {
             not_found(format!(
                 "This cluster has no backup of a volume {name}. See: quorate volume backups"
             ))

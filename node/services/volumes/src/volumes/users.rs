@@ -277,8 +277,17 @@ impl<'a> Users<'a> {
     /// Whether a service would start a task that mounts the volume.
     pub fn is_wanted(&self, name: &str) -> bool {
         self.mounting(name).any(|(_, service)| {
-            service.is_some_and(|it| it.replica_count() > split_volume_name(name).1)
+            service.is_some_and(|it| {
+                it.replica_count() > split_volume_name(name).1
+                    && it.primary().is_some_and(|it| !it.has_given_up())
+            })
         })
+    }
+
+    /// Whether a new image has run on the volume, and its deployment has not completed.
+    pub(super) fn has_newer_data(&self, name: &str) -> bool {
+        let mut services = self.mounting(name).filter_map(|it| it.1);
+        services.any(|it| it.has_newer_data && it.primary().map(|it| it.id) != it.completed)
     }
 
     /// Checks that the volume's services could run on the instance.
