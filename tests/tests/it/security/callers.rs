@@ -51,6 +51,10 @@ fn rpcs() -> Vec<String> {
 
 /// The RPCs that the caller gets through to. Each is sent no message, and so does nothing.
 async fn reached(channel: Channel) -> String {
+    try_reach(channel).await.unwrap()
+}
+
+async fn try_reach(channel: Channel) -> Result<String, String> {
     let mut names = Vec::new();
     for path in rpcs() {
         let mut grpc = tonic::client::Grpc::new(channel.clone());
@@ -63,18 +67,17 @@ async fn reached(channel: Channel) -> String {
             )
             .await;
         let status = answer.err().unwrap_or_else(|| Status::ok(""));
-        assert!(
-            !matches!(
-                status.code(),
-                Code::Unavailable | Code::Unimplemented | Code::Unknown
-            ),
-            "{path}: {status:?}"
-        );
+        if matches!(
+            status.code(),
+            Code::Unavailable | Code::Unimplemented | Code::Unknown
+        ) {
+            return Err(format!("{path}: {status:?}"));
+        }
         if status.code() != Code::Unauthenticated {
             names.push(path.rsplit('/').next().unwrap().to_owned());
         }
     }
-    names.join(" ")
+    Ok(names.join(" "))
 }
 
 fn node_credential(authorities: &Authorities, id: u64) -> Credential {
@@ -203,7 +206,9 @@ async fn each_caller_reaches_what_it_should_and_nothing_else() {
     for peer in nodes.map(|node| site.address(node, 6571)) {
         let with = |credential| tls::channel(&peer, credential);
         eventually("node 3 is refused", TASK_LIMIT, || async {
-            let removed = reached(with(Some(node_credential(&authorities, 3)))).await;
+            // A node closes the connections of node 3 at the moment when it learns of the removal.
+            let channel = with(Some(node_credential(&authorities, 3)));
+            let removed = try_reach(channel).await.ok()?;
             (removed == "CertifyAgent InviteNode Admit Join").then_some(())
         })
         .await;
