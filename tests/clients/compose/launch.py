@@ -31,7 +31,7 @@ for word, path in [("two", "/"), ("three", "/ok"), ("four", "/ok")]:
     assert get("http://127.0.0.1", host) == word
 assert "does not answer yet" in run(QUORATE, "launch", "./site", "--health-path=/missing", "--timeout=40", code=4)
 assert "exited with code 3\n  | broken" in launch("./site", "--health-path=/ok", "--", "sh", "-c", "echo broken; exit 3", code=1)
-launch("./site", "-e", "WORD=five")
+launch("./site", "-e", "WORD=five", "--reset", "--health-path=/ok")
 time.sleep(0.5)
 ended.set()
 assert answers == {"one", "two", "three", "four", "five"}, answers

@@ -188,7 +188,7 @@ def hold_a_connection(side):
         held.sendall(b"x")
         assert held.recv(1) == b"x"
         side.edit("db")
-    assert side.record("db")["starts"] == 1
+        until("the new container", lambda: side.record("db")["starts"] == 1, 30)
 
 
 def down_and_up(side):
