@@ -2,6 +2,7 @@
 
 import json
 import re
+import select
 import socket
 import time
 
@@ -102,5 +103,18 @@ def newer_data():
     assert office.sh("quorate exec db ls /data") == "rows"
 
 
+def stalled_upload():
+    """A domain lets the application stay silent, but not a client that has begun a request."""
+    machine = two_machines()[0]
+    server = "nc -ll -p 80 -e sh -c 'read method rest; [ $$method = GET ] || sleep 999; printf \"HTTP/1.0 200 OK\\r\\n\\r\\n\"; sleep 1'"
+    up({"web": {"command": ["sh", "-c", server], "x-quorate": {"host": "shop.test", "tls": False, "port": 80}}})
+    stalled, complete = (socket.create_connection((machine.address, 80), timeout=90) for _ in range(2))
+    head = b"POST / HTTP/1.1\r\nHost: shop.test\r\nContent-Length: 2\r\n\r\n"
+    complete.sendall(head + b"ab")
+    stalled.sendall(head + b"a")
+    assert stalled.recv(99).startswith(b"HTTP/1.1 408")
+    assert not select.select([complete], [], [], 10)[0]
+
+
 if __name__ == "__main__":
-    main({"addresses": addresses, "newer_data": newer_data})
+    main({"addresses": addresses, "newer_data": newer_data, "stalled_upload": stalled_upload})

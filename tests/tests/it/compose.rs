@@ -16,3 +16,8 @@ fn slow_no_old_image_returns_to_data_on_which_a_new_image_has_run() {
 fn slow_containers_see_what_they_see_under_docker_compose() {
     check("sites/compose_differential.py", "differential");
 }
+
+#[test]
+fn slow_a_domain_waits_for_its_application_but_not_for_a_stalled_upload() {
+    check("sites/compose.py", "stalled_upload");
+}
