@@ -270,6 +270,31 @@ pub const CLIENT_ADDRESS_ATTRIBUTE: &str = "preserve_client_ip.enabled";
 /// The attribute of an agent whose proxy applies [`CLIENT_ADDRESS_ATTRIBUTE`].
 pub const CLIENT_ADDRESS_CAPABILITY: &str = "quorate.capability.client-addresses";
 
+impl Rule {
+    /// The rule's host name, if the rule tests nothing else.
+    #[must_use]
+    pub fn only_host(&self) -> Option<&str> {
+        match &self.conditions[..] {
+            [Condition::HostHeader { values, .. }] if values.len() == 1 => Some(&values[0]),
+            _ => None,
+        }
+    }
+
+    /// Whether the rule only redirects to the same URL on HTTPS.
+    #[must_use]
+    pub fn redirects_to_https(&self) -> bool {
+        self.actions.iter().all(|it| match &it.kind {
+            ActionKind::Redirect {
+                redirect_config: to,
+            } => {
+                [&to.protocol, &to.host, &to.port, &to.path, &to.query]
+                    == ["HTTPS", "#{host}", "443", "/#{path}", "#{query}"]
+            }
+            _ => false,
+        })
+    }
+}
+
 /// The statuses that pass the health check which Quorate adds if the user names no path.
 pub const IMPLICIT_MATCHER: &str = "200-499";
 

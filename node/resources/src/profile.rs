@@ -7,7 +7,7 @@
 //! | A single replica, and each stateful replica, keeps its host name. | [`host_name`] |
 //! | An implicit health check never stops a task. | `quorate_core::balancing::TaskTarget` |
 //! | A task that stops first does not wait for its connections. | `apply/proxies.rs` of `quorate_core` |
-//! | A limit on restarts is obeyed, and no old image returns to upgraded data. | `apply/exits.rs` of `quorate_core` |
+//! | A limit on restarts is obeyed, and no old image returns to upgraded data. | `state/restarts.rs` and `apply/exits.rs` of `quorate_core` |
 //! | A task runs where its host paths exist. | `quorate_core::state::PathNeed` |
 
 use std::collections::BTreeSet;

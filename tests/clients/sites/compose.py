@@ -116,5 +116,21 @@ def stalled_upload():
     assert not select.select([complete], [], [], 10)[0]
 
 
+def tunnel():
+    """A domain redirects to HTTPS, unless a trusted proxy has received the request over HTTPS."""
+    machine = two_machines()[0]
+
+    def answer(flags):
+        curl = "curl -sm 2 -o /dev/null -w '%{http_code} %{redirect_url}' -H Host:shop.test"
+        return office.attempt(f"{curl} {flags} 'http://{machine.address}/cgi-bin/who?a=b'").stdout.strip()
+
+    secure = "-H X-Forwarded-Proto:https"
+    up({"web": {"command": ["sh", "-c", WEB], "x-quorate": {"host": "shop.test", "port": 80, "trusted_proxies": ["192.0.2.0/24"]}}})
+    until("the redirect of a stranger", lambda: answer(secure) == "301 https://shop.test/cgi-bin/who?a=b", 20)
+    up({"web": {"command": ["sh", "-c", WEB], "x-quorate": {"host": "shop.test", "port": 80, "trusted_proxies": [f"{OFFICE}/32"]}}})
+    until("the page", lambda: answer(secure) == "200", 20)
+    assert answer("-H X-Forwarded-Proto:http -d x") == "308 https://shop.test/cgi-bin/who?a=b"
+
+
 if __name__ == "__main__":
-    main({"addresses": addresses, "newer_data": newer_data, "stalled_upload": stalled_upload})
+    main({"addresses": addresses, "newer_data": newer_data, "stalled_upload": stalled_upload, "tunnel": tunnel})

@@ -21,3 +21,8 @@ fn slow_containers_see_what_they_see_under_docker_compose() {
 fn slow_a_domain_waits_for_its_application_but_not_for_a_stalled_upload() {
     check("sites/compose.py", "stalled_upload");
 }
+
+#[test]
+fn slow_a_domain_behind_a_tunnel_does_not_redirect_in_a_loop() {
+    check("sites/compose.py", "tunnel");
+}

@@ -89,9 +89,14 @@ impl Dialer {
 
     /// Replaces the connection to the first address, whose node has stopped responding. The caller drops this future if the node recovers.
     ///
-    /// A node that still accepts connections is only busy, and is left no sooner than `silent_at`. A node that has refused
+    /// A node that still accepts connections is only busy, and is left four round trips after `silent_at`. A node that has refused
     /// a connection is tried again with the others, because it may have restarted.
-    pub(super) async fn replace_quiet(mut self, silent_at: Instant) -> Result<Opened, Status> {
+    pub(super) async fn replace_quiet(
+        mut self,
+        silent_at: Instant,
+        mut round_trip: Duration,
+    ) -> Result<Opened, Status> {
+        let began = Instant::now();
         let quiet = self.addresses.pop_front().unwrap_or_default();
         let mut is_busy = true;
         if self.spread.is_zero() {
@@ -101,13 +106,17 @@ impl Dialer {
             };
             tokio::select! {
                 biased;
-                answer = self.connect.open(&quiet) => is_busy = answer.is_ok(),
+                answer = self.connect.open(&quiet) => {
+                    is_busy = answer.is_ok();
+                    // The estimate may come from an outage that is over.
+                    round_trip = round_trip.min(began.elapsed());
+                }
                 opened = others => return opened,
-                () = sleep_until(silent_at) => {}
+                () = sleep_until(silent_at + 4 * round_trip) => {}
             }
         }
         if is_busy {
-            sleep_until(silent_at).await;
+            sleep_until(silent_at + 4 * round_trip).await;
         }
         sleep(crate::clock::up_to(self.spread)).await;
         self.addresses.push_back(quiet);
@@ -160,19 +169,32 @@ mod tests {
             }));
             std::future::ready(is_up.then_some(wire).ok_or_else(|| Status::unavailable("")))
         });
-        assert!(took_ms(dialer.replace_quiet(began + Duration::from_secs(19))).await < 5_000);
+        assert!(
+            took_ms(dialer.replace_quiet(began + Duration::from_secs(19), Duration::ZERO)).await
+                < 5_000
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_quiet_node_is_left_at_once_only_if_it_accepts_no_connection() {
         let silent_at = || Instant::now() + Duration::from_secs(4);
         assert_eq!(
-            took_ms(dialer(["999000", "2"]).replace_quiet(silent_at())).await,
+            took_ms(dialer(["999000", "2"]).replace_quiet(silent_at(), Duration::ZERO)).await,
             252
         );
         assert_eq!(
-            took_ms(dialer(["3", "2"]).replace_quiet(silent_at())).await,
+            took_ms(dialer(["3", "2"]).replace_quiet(silent_at(), Duration::ZERO)).await,
             4_002
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_node_gets_more_time_only_while_its_line_is_slow() {
+        let left_after_ms = |quiet| {
+            let silent_at = Instant::now() + Duration::from_secs(4);
+            took_ms(dialer([quiet, "3500"]).replace_quiet(silent_at, Duration::from_secs(3)))
+        };
+        assert_eq!(left_after_ms("5").await, 4_020 + 1_005);
+        assert_eq!(left_after_ms("3000").await, 16_000 + 3_500);
     }
 }

@@ -115,7 +115,7 @@ impl Session {
                     continue;
                 }
                 () = sleep_until(timing.quiet_at()), if replacement.is_terminated() => {
-                    replacement = self.dialer().replace_quiet(timing.silent_at()).boxed().fuse();
+                    replacement = self.dialer().replace_quiet(timing.silent_at(), timing.round_trip()).boxed().fuse();
                     continue;
                 }
                 opened = &mut replacement => return opened.map_or_else(|status| End::Fatal(self.denied(&status)), End::Moved),

@@ -64,14 +64,14 @@ impl SessionTiming {
         self.received_at + period + LATE.max(self.round_trip())
     }
 
-    /// When the agent also leaves a node that still accepts connections.
+    /// When the agent also leaves a node that still accepts connections, if a round trip takes no time.
     pub(super) fn silent_at(&self) -> Instant {
         let silence = if self.has_faults {
             SILENCE
         } else {
             self.silence
         };
-        self.received_at + silence + 4 * self.round_trip()
+        self.received_at + silence
     }
 
     /// While faults are ordered, brings the next heartbeat forward, and leaves a silent node before their leases expire.

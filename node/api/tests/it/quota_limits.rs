@@ -16,7 +16,8 @@ A quota limits how many resources of one kind the control plane stores. A call t
 Concurrent calls can exceed a quota by a few resources. Lowering a quota removes nothing.
 
 Once there are several ECS clusters, a cluster can [own](iam.md#owners) another resource of a kind only while it owns fewer than are free.
-One cluster can therefore use half of such a quota. That includes services. Tasks, and resources without an owner, share their quotas without that rule.
+One cluster can therefore use half of such a quota. That includes services, tasks that are run directly, and the size of images and volume backups.
+A layer that several clusters use counts for the cluster that stored it first. The rule does not limit what an administrator creates without an owner.
 
 Limits within a single resource, such as the number of rules of a listener, are fixed. The page of each feature lists those limits.
 
@@ -142,4 +143,37 @@ fn a_team_that_has_used_its_share_leaves_room_for_another() {
             16
         );
     }
+}
+
+#[test]
+fn a_team_cannot_fill_the_blob_store_or_the_quota_of_tasks() {
+    let mut api = TestApi::with_room();
+    api.ok("CreateCluster", json!({"clusterName": "other"}));
+    api.own_ok("SetQuota", json!({"name": "quorate:blob-mib", "value": 1}));
+    api.own_ok("SetQuota", json!({"name": "ecs:task", "value": 4}));
+    for (team, images) in [("other", 4), ("default", 2)] {
+        api.sign_in_as(team, "cluster", Some(team));
+        let repository = format!("{team}/web");
+        api.call_service(
+            "ecr",
+            "CreateRepository",
+            json!({"repositoryName": repository}),
+        )
+        .unwrap();
+        let mut pushes = (0..10).map(|n| {
+            let content = format!("{team}{n}{}", "x".repeat(135_000));
+            images::push_to(&mut api, &repository, "", &content)
+        });
+        let refusal = pushes
+            .position(|it| it.is_err_and(|it| it.message().contains("kept for other clusters")));
+        assert_eq!(refusal, Some(images));
+    }
+    let container = json!({"name": "a", "image": "a", "memory": 8});
+    api.ok(
+        "RegisterTaskDefinition",
+        json!({"family": "job", "containerDefinitions": [container]}),
+    );
+    let mut runs =
+        (0..4).map(|_| api.call_service("ecs", "RunTask", json!({"taskDefinition": "job"})));
+    assert_eq!(runs.position(|it| it.is_err()), Some(2));
 }

@@ -9,7 +9,9 @@ use super::{Applier, task_sets};
 use crate::StateVersion;
 use crate::restoration::Restoration;
 use crate::state::health::was_steady;
-use crate::state::{FinalExit, Service, StopCode, Task, TaskDefinition};
+use crate::state::{
+    DesiredStatus, FinalExit, Health, InstanceStatus, Service, StopCode, Task, TaskDefinition,
+};
 
 impl Applier<'_> {
     /// Records that a service lost a task: the task is stopping, has ended or is no longer healthy.
@@ -37,7 +39,9 @@ impl Applier<'_> {
             ) => false,
         };
         let member = task.service.as_ref().map(|member| member.deployment);
-        if !was_stop_requested && self.has_completed(&service, task) {
+        let has_completed = !was_stop_requested && self.has_completed(&service, task);
+        self.count_restart(&mut service, task, has_completed);
+        if has_completed {
             let (count, mut document) = (
                 service.spec.desired_count.saturating_sub(1),
                 service.document.object(),
@@ -52,23 +56,9 @@ impl Applier<'_> {
         } else if let Some(id) = member
             && is_own_fault
             && !was_stop_requested
+            && !was_steady(task, self.now)
         {
-            if !was_steady(task, self.now) {
-                self.add_failure(&mut service, id);
-            }
-            if task.stop_code == Some(StopCode::EssentialContainerExited) {
-                self.count_exit(&mut service, task);
-            }
-        } else if !was_stop_requested
-            && task.stop_code == Some(StopCode::TerminationNotice)
-            && task.started_at.is_some()
-            && self
-                .state
-                .profile_of(task)
-                .is_some_and(|it| it.restarts_max == Some(0))
-        {
-            // A reboot has interrupted work that must not run twice.
-            self.count_exit(&mut service, task);
+            self.add_failure(&mut service, id);
         }
         self.count_loss(&mut service, task);
         self.put_service(service);
@@ -114,25 +104,65 @@ impl Applier<'_> {
             && Restoration::of(self.state).is_some_and(|it| task.created_at <= it.state_at)
     }
 
-    /// Counts a failure against the limit on restarts, which applies to each of the desired tasks.
-    fn count_exit(&self, service: &mut Service, task: &Task) {
-        let limit = self.state.profile_of(task).and_then(|it| it.restarts_max);
-        let (Some(limit), Some(member)) = (limit, &task.service) else {
+    /// Decides whether the replica of a task that has ended gets another task, if its definition limits restarts.
+    fn count_restart(&self, service: &mut Service, task: &Task, has_completed: bool) {
+        let (Some(limit), Some(member)) = (self.state.restart_limit(task), &task.service) else {
             return;
         };
-        let allowed = u64::from(limit).saturating_mul(service.spec.desired_count);
-        let essential = task.containers.iter().filter(|it| it.essential);
-        let code = essential.filter_map(|it| it.exit_code).max();
-        self.edit(service, member.deployment, |one| {
-            let exits = one.exits.get_or_insert(0);
-            *exits += 1;
-            if *exits > allowed {
-                one.final_exit = Some(FinalExit {
-                    task: task.id,
-                    code,
-                });
-            }
-        });
+        let others = self
+            .state
+            .live_tasks_of(&service.key)
+            .filter(|it| it.id != task.id && it.service == task.service && self.keeps_replica(it));
+        let others = others.count() as u64;
+        let has_failed = task.stop_code == Some(StopCode::EssentialContainerExited)
+            && task.stopping_at.is_none();
+        // The original of a restored cluster may have stopped the task, which is no failure of the task.
+        let uses_restart = has_failed && !self.is_from_backup(task) || self.is_interrupted(task);
+        let desired = service.spec.desired_count;
+        let mut deployments = service.deployments.iter_mut();
+        let Some(deployment) = deployments.find(|it| it.id == member.deployment) else {
+            return;
+        };
+        let restarts = &mut deployment.restarts;
+        let count = restarts.take_count(task.id);
+        let is_surplus = others + restarts.ended >= desired;
+        if has_completed || is_surplus {
+            return;
+        }
+        if !uses_restart {
+            restarts.await_next_task(count);
+        } else if count < limit {
+            restarts.await_next_task(count + 1);
+        } else {
+            let essential = task.containers.iter().filter(|it| it.essential);
+            restarts.end_replica(FinalExit {
+                task: task.id,
+                code: essential.filter_map(|it| it.exit_code).max(),
+            });
+        }
+    }
+
+    /// Whether a live task stands for its replica. A task that is being replaced does not.
+    fn keeps_replica(&self, task: &Task) -> bool {
+        let is_replaced = task.lost_at.is_some()
+            || task.health() == Health::Unhealthy
+            || !self.is_on_active_instance(task);
+        task.desired == DesiredStatus::Running
+            && (!is_replaced || self.state.is_irreplaceable(task))
+    }
+
+    fn is_on_active_instance(&self, task: &Task) -> bool {
+        let instance = self.state.instance(&task.instance);
+        instance.is_some_and(|it| it.status == InstanceStatus::Active)
+    }
+
+    /// Whether work that must not run twice has ended, other than by a request to replace or remove its task.
+    fn is_interrupted(&self, task: &Task) -> bool {
+        let was_requested = matches!(
+            task.stop_code,
+            Some(StopCode::UserInitiated | StopCode::ServiceSchedulerInitiated)
+        );
+        self.state.is_irreplaceable(task) && !(was_requested && self.is_on_active_instance(task))
     }
 
     /// Records that a task has run on a service's data with other images than the service's last completed deployment has.

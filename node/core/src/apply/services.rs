@@ -265,10 +265,9 @@ impl Applier<'_> {
         if let Some(deploy) = &update.deploy {
             self.begin_deployment(&mut service, deploy);
         }
-        if service.spec.desired_count != found {
-            for one in &mut service.deployments {
-                (one.exits, one.final_exit) = (None, None);
-            }
+        let removed = found.saturating_sub(service.spec.desired_count);
+        for one in &mut service.deployments {
+            one.restarts.remove_replicas(removed);
         }
         task_sets::mark_rescaled_sets(&mut service, found, self.now);
         service.updates += 1;
@@ -413,7 +412,6 @@ pub(super) fn deployment(
         failed_at: None,
         set: None,
         traffic: None,
-        exits: None,
-        final_exit: None,
+        restarts: Default::default(),
     }
 }

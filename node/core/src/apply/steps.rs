@@ -51,6 +51,12 @@ impl Applier<'_> {
             .service(&step.key)
             .cloned()
             .expect("checked in check_step");
+        for start in &step.start {
+            let mut deployments = service.deployments.iter_mut();
+            if let Some(deployment) = deployments.find(|it| it.id == start.deployment) {
+                deployment.restarts.note_start(start.task.id);
+            }
+        }
         for transition in &step.turns {
             self.apply_transition(&mut service, transition);
         }

@@ -53,6 +53,16 @@ pub struct ProxyStatus {
 }
 
 impl Instance {
+    /// Whether the instance is on the task network, with an agent that cannot pass on clients' addresses.
+    #[must_use]
+    pub fn hides_client_addresses(&self) -> bool {
+        self.status != InstanceStatus::Inactive
+            && self.enabled_network().is_some()
+            && !self
+                .attributes
+                .contains_key(quorate_resources::elbv2::CLIENT_ADDRESS_CAPABILITY)
+    }
+
     /// Its role for load balancers.
     #[must_use]
     pub fn proxy_role(&self) -> ProxyRole {

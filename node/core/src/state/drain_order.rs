@@ -5,8 +5,8 @@ use super::{InstanceStatus, State, Task};
 use crate::documents::Scheduling;
 
 impl State {
-    /// Whether no task can take the place of a project's task: no active instance has its host paths, or its service has
-    /// reached its limit on restarts. A drain stops such a task whatever the service's minimum is.
+    /// Whether no task can take the place of a project's task: no active instance has its host paths, or its work must
+    /// not run twice. A drain stops such a task whatever the service's minimum is.
     pub(crate) fn is_stranded(&self, task: &Task) -> bool {
         let service = self
             .profile_of(task)
@@ -22,7 +22,8 @@ impl State {
         let mut active = self
             .instances_in(&task.cluster)
             .filter(|it| it.status == InstanceStatus::Active);
-        primary.final_exit.is_some()
+        let is_current = task.service.as_ref().map(|it| it.deployment) == Some(primary.id);
+        is_current && self.is_irreplaceable(task)
             || !needs.is_empty()
                 && !active.any(|instance| needs.iter().all(|it| it.is_met_by(instance)))
     }

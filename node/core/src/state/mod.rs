@@ -28,6 +28,7 @@ mod provider;
 mod pull;
 mod replica;
 mod resources;
+mod restarts;
 mod rollout;
 mod service;
 mod services;
@@ -68,9 +69,10 @@ pub use provider::{CapacityProvider, ProviderStatus};
 pub use pull::SuccessorPull;
 pub use replica::{Replica, ReplicaRecord, ReplicaStatus, replica_host, service_host};
 pub use resources::{HostPort, PortBinding, PortRange, Resources};
+pub use restarts::{FinalExit, Restarts};
 pub use rollout::{Pause, PauseStatus, Revision, Rollback, RolloutStatus, ServiceDeployment};
 pub use service::{
-    Deployment, EVENTS_KEPT, FinalExit, ROLLOUTS_KEPT, RecentEvent, Rollout, Service, ServiceEvent,
+    Deployment, EVENTS_KEPT, ROLLOUTS_KEPT, RecentEvent, Rollout, Service, ServiceEvent,
     ServiceStatus, Topic,
 };
 pub use task::{

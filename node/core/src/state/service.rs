@@ -2,11 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Restarts;
 use super::task_set::TaskSet;
 use super::{Balance, ReplicaRecord};
 use crate::balancing::Traffic;
 use crate::documents::{Controller, Document, Scheduling, ServiceSpec, Tags};
-use crate::ids::{DefinitionId, DeploymentId, ServiceKey, TaskId};
+use crate::ids::{DefinitionId, DeploymentId, ServiceKey};
 use crate::time::Millis;
 
 /// ECS keeps this many events of a service.
@@ -90,42 +91,16 @@ pub struct Deployment {
     /// How far it has shifted traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic: Option<Traffic>,
-    /// How many of its tasks have exited with a failure, if its definition limits restarts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exits: Option<u64>,
-    /// Set once the limit on restarts is reached. The deployment then starts no task until the service is scaled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub final_exit: Option<FinalExit>,
+    /// The restarts of its replicas, if its definition limits them.
+    #[serde(default, skip_serializing_if = "Restarts::is_empty")]
+    pub restarts: Restarts,
 }
 
 impl Deployment {
-    /// Whether the deployment starts no more tasks, because it has failed or has reached its limit on restarts.
+    /// Whether tasks stay missing until the next deployment, because this deployment has failed or a replica has ended.
     #[must_use]
     pub fn has_given_up(&self) -> bool {
-        self.rollout == Rollout::Failed || self.final_exit.is_some()
-    }
-}
-
-/// The failure after which a deployment's tasks are not restarted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FinalExit {
-    /// The task, which may have been deleted since.
-    pub task: TaskId,
-    /// The exit code of its essential container.
-    pub code: Option<i32>,
-}
-
-impl std::fmt::Display for FinalExit {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let code = self
-            .code
-            .map(|it| format!(" with code {it}"))
-            .unwrap_or_default();
-        write!(
-            f,
-            "task {} exited{code}, and its restart policy allows no further start",
-            self.task
-        )
+        self.rollout == Rollout::Failed || self.restarts.ended > 0
     }
 }
 

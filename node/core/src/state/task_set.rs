@@ -211,8 +211,7 @@ mod tests {
             failed_at: None,
             set: None,
             traffic: None,
-            exits: None,
-            final_exit: None,
+            restarts: Default::default(),
         };
         let said = RecentEvent {
             topic: Topic::SteadyState,

@@ -1,6 +1,8 @@
 //! How much each cluster has stored. Quotas use it, so that no cluster can exhaust the nodes' memory.
 
 use imbl::OrdMap;
+use quorate_resources::Resource as _;
+use quorate_resources::blobs::Blob;
 
 use super::{FAMILY, RowKey, RowValue, Table};
 use crate::documents::{Document, Tag};
@@ -14,6 +16,17 @@ const ITEM_BYTES: usize = 1024;
 pub fn stored_bytes(body: &Document, tags: &[Tag]) -> usize {
     let tags = tags.iter().map(|tag| tag.key.len() + tag.value.len());
     ITEM_BYTES + body.text().len() + tags.sum::<usize>()
+}
+
+impl RowKey {
+    /// The resource for whose owner the row counts. The tags, images and layers of a repository are parts of other kinds.
+    #[must_use]
+    pub fn charged_resource(&self) -> Self {
+        if self.kind.starts_with("ecr:") && !self.part.is_empty() {
+            return Self::new("ecr:repository", &self.id);
+        }
+        self.part("")
+    }
 }
 
 /// Sums by key. A key whose sum is zero is absent, so that equal tables have equal sums.
@@ -55,6 +68,7 @@ pub(super) struct Usage {
     attached: Sums<RowKey>,
     bytes: Sums<ClusterName>,
     counts: Sums<(ClusterName, String)>,
+    blob_bytes: Sums<ClusterName>,
 }
 
 impl Table {
@@ -70,16 +84,29 @@ impl Table {
         self.usage.counts.get(&(owner.clone(), kind.to_owned()))
     }
 
+    /// The size of the blobs that a cluster has stored first.
+    #[must_use]
+    pub fn blob_bytes_of(&self, owner: &ClusterName) -> u64 {
+        self.usage.blob_bytes.get(owner) as u64
+    }
+
     pub(super) fn count_row(&mut self, key: &RowKey, value: &RowValue, direction: Direction) {
         let bytes = stored_bytes(&value.body, &value.tags);
         if !key.part.is_empty() {
-            self.count_attached(key.part(""), bytes, direction);
+            self.count_attached(key.charged_resource(), bytes, direction);
         } else if let Some(owner) = &value.owner {
             let usage = &mut self.usage;
             let bytes = bytes + usage.attached.get(key);
             usage.bytes.change(owner.clone(), direction, bytes);
             let kind = (owner.clone(), key.kind.clone());
             usage.counts.change(kind, direction, 1);
+            if key.kind == Blob::KIND
+                && let Ok(blob) = serde_json::from_str::<Blob>(value.body.text())
+            {
+                usage
+                    .blob_bytes
+                    .change(owner.clone(), direction, blob.size as usize);
+            }
         }
     }
 

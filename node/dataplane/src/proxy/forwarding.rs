@@ -29,6 +29,13 @@ fn is_forwarding(name: &HeaderName) -> bool {
         }
 }
 
+/// Whether a value of `X-Forwarded-Proto` names a scheme with TLS.
+pub(super) fn is_secure(scheme: &HeaderValue) -> bool {
+    [&b"https"[..], b"wss"]
+        .iter()
+        .any(|it| scheme.as_bytes().eq_ignore_ascii_case(it))
+}
+
 /// Removes the forwarding headers that `peer` may not set, and returns what the others say.
 pub(super) fn take(headers: &mut HeaderMap, peer: Ipv4Addr, trusted: &[Ipv4Net]) -> Original {
     let is_trusted = |address: &IpAddr| matches!(address, IpAddr::V4(it) if trusted.iter().any(|range| range.contains(it)));
@@ -60,7 +67,7 @@ pub(super) fn take(headers: &mut HeaderMap, peer: Ipv4Addr, trusted: &[Ipv4Net])
     let scheme = given(FORWARDED_PROTO);
     let usual_port = scheme
         .as_ref()
-        .map(|(_, it)| (FORWARDED_PORT, if it == "https" { 443 } else { 80 }.into()));
+        .map(|(_, it)| (FORWARDED_PORT, if is_secure(it) { 443 } else { 80 }.into()));
     let described = [
         scheme,
         given(FORWARDED_PORT).or(usual_port),

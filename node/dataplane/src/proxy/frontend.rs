@@ -13,6 +13,7 @@ use quorate_resources::elbv2::{self, ActionKind, Scheme};
 
 use super::group::{Group, evenly, hash};
 use super::records::{Balancer, Listener, Records, Redirect};
+use super::redirect::ToHttps;
 use super::rules::{Condition, Router};
 use super::targets::Targets;
 use super::tls::{self, Certificate, HTTP1, HTTP2};
@@ -22,6 +23,7 @@ use crate::traffic::{Tallies, Tally};
 pub(super) enum Action {
     Forward(Forward),
     Redirect(Redirect),
+    ToHttps(ToHttps),
     Fixed(StatusCode, HeaderValue, Bytes),
 }
 
@@ -138,19 +140,7 @@ impl Compiler<'_> {
         let records = self.records;
         let is_http = listener.protocol.is_http();
         let party = self.party(balancer);
-        let rules = records.rules_of(listener).into_iter().filter_map(|rule| {
-            Some((
-                rule.conditions
-                    .iter()
-                    .map(Condition::compile)
-                    .collect::<Option<_>>()?,
-                self.action(&rule.actions, &party),
-            ))
-        });
-        let router = Router::new(
-            rules.collect(),
-            self.action(&listener.default_actions, &party),
-        );
+        let router = self.router(listener, &party);
         let certificates = Vec::from_iter(records.certificates_of(listener).cloned());
         let is_tls13_only = listener
             .ssl_policy
@@ -196,6 +186,35 @@ impl Compiler<'_> {
             ingress: Some(self.ingress(balancer, listener, party)),
         };
         (frontend, problem)
+    }
+
+    fn router(&mut self, listener: &Listener, party: &Party) -> Router<Action> {
+        let records = self.records;
+        let secure = records.secure_listener(listener);
+        let domains = secure.map(|it| records.domains_of(it)).unwrap_or_default();
+        let secure_router = secure.map(|it| Arc::new(self.router(it, party)));
+        let rules = records.rules_of(listener).into_iter().filter_map(|rule| {
+            let conditions = rule
+                .conditions
+                .iter()
+                .map(Condition::compile)
+                .collect::<Option<_>>()?;
+            let domain = rule.only_host().and_then(|host| domains.get(host));
+            let action = match (domain, &secure_router) {
+                (Some(group), Some(router)) if rule.redirects_to_https() => {
+                    Action::ToHttps(ToHttps {
+                        group: self.targets.group(group),
+                        router: Arc::clone(router),
+                    })
+                }
+                _ => self.action(&rule.actions, party),
+            };
+            Some((conditions, action))
+        });
+        Router::new(
+            rules.collect(),
+            self.action(&listener.default_actions, party),
+        )
     }
 
     /// The load balancer as security groups see it.
@@ -376,7 +395,7 @@ impl Frontend {
     pub(super) fn forward(&self) -> Option<&Forward> {
         match &self.router.default {
             Action::Forward(forward) => Some(forward),
-            Action::Redirect(_) | Action::Fixed(..) => None,
+            Action::Redirect(_) | Action::ToHttps(_) | Action::Fixed(..) => None,
         }
     }
 }

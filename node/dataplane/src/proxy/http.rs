@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, TRANSFER_ENCODING, USER_AGENT,
-};
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body as _;
@@ -17,7 +15,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
-use quorate_resources::elbv2::SHARED_BALANCER;
 use rand::RngExt as _;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -31,8 +28,8 @@ use super::forward::{Received, Reply, forward};
 use super::frontend::{Action, Frontend};
 use super::parking::Http1;
 use super::pool::{HEADER_LIST_BYTES, STREAM_WINDOW_BYTES};
-use super::records::Redirect;
-use super::rules::{RequestFields, normalized};
+use super::redirect::{redirect, redirect_to_https};
+use super::rules::{RequestFields, Router, normalized};
 use super::stream::Stream;
 use super::watched::{Activity, Watched};
 use super::{headers, telemetry};
@@ -450,7 +447,7 @@ async fn act(
     mut request: Received,
 ) -> Response<Reply> {
     loop {
-        request = match route(&frontend, &request.head, client) {
+        request = match route(&frontend.router, &request.head, client) {
             None => return own(&frontend, StatusCode::BAD_REQUEST),
             Some(Action::Fixed(status, content_type, text)) => {
                 return fixed(
@@ -461,6 +458,7 @@ async fn act(
                 );
             }
             Some(Action::Redirect(to)) => return redirect(&frontend, to, &request.head),
+            Some(Action::ToHttps(_)) => return redirect_to_https(&frontend, &request.head),
             Some(Action::Forward(action)) => {
                 match forward(client, &frontend, action, request).await {
                     Ok(response) => return response,
@@ -482,28 +480,6 @@ async fn act(
     }
 }
 
-fn redirect(frontend: &Frontend, to: &Redirect, head: &Parts) -> Response<Reply> {
-    let Some(location) = headers::location(to, head, frontend) else {
-        return own(frontend, StatusCode::BAD_REQUEST);
-    };
-    let mut response = own(
-        frontend,
-        match &*to.status_code {
-            // After a 301, most clients repeat a POST as a GET.
-            "HTTP_301"
-                if frontend.name == SHARED_BALANCER
-                    && !matches!(head.method, Method::GET | Method::HEAD) =>
-            {
-                StatusCode::PERMANENT_REDIRECT
-            }
-            "HTTP_301" => StatusCode::MOVED_PERMANENTLY,
-            _ => StatusCode::FOUND,
-        },
-    );
-    response.headers_mut().insert(LOCATION, location);
-    response
-}
-
 /// Validates the method, path and framing. The only allowed transfer coding is a single `chunked`, without `Content-Length`.
 fn is_well_formed(head: &Parts, activity: &Activity) -> bool {
     let mut codings = head.headers.get_all(TRANSFER_ENCODING).iter();
@@ -519,8 +495,8 @@ fn is_well_formed(head: &Parts, activity: &Activity) -> bool {
 
 /// Finds the request's action. Returns `None` if `..` leads the path out of a rule. Only some targets resolve `..`, so either
 /// rule could be bypassed.
-fn route<'a>(frontend: &'a Frontend, head: &Parts, client: &Client) -> Option<&'a Action> {
-    let (router, path) = (&frontend.router, head.uri.path());
+fn route<'a>(router: &'a Router<Action>, head: &Parts, client: &Client) -> Option<&'a Action> {
+    let path = head.uri.path();
     if !router.has_rules() {
         return Some(&router.default);
     }
@@ -538,10 +514,16 @@ fn route<'a>(frontend: &'a Frontend, head: &Parts, client: &Client) -> Option<&'
     let action = action_of(&resolved);
     if resolved != path && percent_decode_str(path).decode_utf8_lossy().contains("/..") {
         let literal = action_of(path);
-        return (std::ptr::eq(literal, action) || std::ptr::eq(literal, &raw const router.default))
-            .then_some(action);
+        if !std::ptr::eq(literal, action) && !std::ptr::eq(literal, &raw const router.default) {
+            return None;
+        }
     }
-    Some(action)
+    match action {
+        Action::ToHttps(to) if to.has_arrived(*client.connection.peer.ip(), head) => {
+            route(&to.router, head, client)
+        }
+        _ => Some(action),
+    }
 }
 
 /// The response to an ACME HTTP-01 challenge for one of the cluster's certificates. Other challenges go to the application.

@@ -30,6 +30,7 @@ mod parking;
 mod pool;
 mod ports;
 mod records;
+mod redirect;
 mod rules;
 mod sockets;
 mod stream;

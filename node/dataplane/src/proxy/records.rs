@@ -7,6 +7,7 @@ use quorate_proto::agent::table_entry::Value;
 pub(super) use quorate_resources::elbv2::{
     Listener, LoadBalancer as Balancer, Redirect, Rule, TargetGroup,
 };
+use quorate_resources::elbv2::{REVERSE_PROXY_ATTRIBUTE, forwarded};
 use quorate_resources::route53::Zones;
 use quorate_resources::shared_ports::{HostName, RecordNames, gives_names, host_names};
 use serde::de::DeserializeOwned;
@@ -115,6 +116,36 @@ impl Records {
             listeners.flat_map(|one| self.rules_of(one)),
             certified,
         )
+    }
+
+    /// The HTTPS listener to which the redirects of a plain listener lead.
+    pub(super) fn secure_listener(&self, plain: &Listener) -> Option<&Listener> {
+        if plain.protocol.has_tls()
+            || !self
+                .rules_of(plain)
+                .iter()
+                .any(|it| it.redirects_to_https())
+        {
+            return None;
+        }
+        self.listeners.values().find(|it| {
+            it.load_balancer_arn == plain.load_balancer_arn
+                && it.port == 443
+                && it.protocol.has_tls()
+        })
+    }
+
+    /// A listener's domains, each with its target group's ARN. A domain is a host name whose requests are forwarded as Traefik forwards them.
+    pub(super) fn domains_of(&self, listener: &Listener) -> BTreeMap<&str, &str> {
+        let domains = self.rules_of(listener).into_iter().filter_map(|rule| {
+            let arn = &forwarded(&rule.actions).first()?.target_group_arn;
+            let group = self.groups.get(arn.split_once('/')?.1)?;
+            group
+                .attributes
+                .is_on(REVERSE_PROXY_ATTRIBUTE)
+                .then_some((rule.only_host()?, arn.as_str()))
+        });
+        domains.collect()
     }
 
     /// A listener's rules in priority order.

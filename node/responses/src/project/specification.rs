@@ -209,6 +209,11 @@ impl Service {
         )
     }
 
+    /// The host paths that the service's machine must have.
+    pub fn host_paths(&self) -> BTreeSet<String> {
+        self.profile().unwrap_or_default().paths
+    }
+
     /// How often a task that has failed is replaced. `None` means without limit.
     pub fn restarts_max(&self) -> Option<u32> {
         self.profile()?.restarts_max

@@ -3,18 +3,21 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use quorate_api::records::Record;
 use quorate_core::command::NewInstance;
 use quorate_core::ids::{InstanceId, TaskId};
 use quorate_core::network::{NetworkOffer, NetworkSettings, PROBLEM_ATTRIBUTE, SUBNET_ATTRIBUTE};
-use quorate_core::state::{DesiredStatus, InstanceStatus, Task, TaskStatus};
+use quorate_core::state::{DesiredStatus, Instance, InstanceStatus, Task, TaskStatus};
 use quorate_core::{Millis, State, StateVersion};
 use quorate_proto::agent as wire;
+use quorate_resources::elbv2::{CLIENT_ADDRESS_ATTRIBUTE, CLIENT_ADDRESS_CAPABILITY, TargetGroup};
 use quorate_resources::sites::KEY_ATTRIBUTE;
 use tokio::time::{Instant, sleep_until};
 
 /// Time for every instance to drop a task from DNS.
 const WITHDRAWAL: Duration = Duration::from_secs(1);
 const NO_WIREGUARD: &str = "the task network is encrypted, and this machine has no WireGuard or its agent is outdated; upgrade the agent, and use Linux 5.6 or newer or install wireguard-go. On a trusted LAN, run: quorate network configure --no-encrypt";
+const OUTDATED: &str = "published ports show their clients' addresses, and this agent is too old to pass them on; upgrade the agent";
 const KEY_TAKEN: &str = "another instance has this machine's WireGuard key; delete the file wireguard.key in the agent's data directory, and restart the agent";
 
 /// Adds an agent's offer to join the task network to its registration. If the offer is declined, adds the reason as an attribute instead.
@@ -53,6 +56,7 @@ pub(super) fn admit(
         None if state.encrypts_network() && !new.attributes.contains_key(KEY_ATTRIBUTE) => {
             NO_WIREGUARD.to_owned()
         }
+        None if would_hide_client_addresses(new, state) => OUTDATED.to_owned(),
         None => {
             new.network = Some(NetworkOffer {
                 host: offer.host.into(),
@@ -64,15 +68,28 @@ pub(super) fn admit(
     new.attributes.insert(PROBLEM_ATTRIBUTE.to_owned(), problem);
 }
 
+/// The instance that the agent has had until now.
+fn known_instance<'a>(new: &NewInstance, state: &'a State) -> Option<&'a Instance> {
+    if new.returning {
+        state.instance(&new.id)
+    } else {
+        state.instance(&state.instance_with_token(&new.token)?)
+    }
+}
+
+/// Whether the agent would begin to hide addresses on which an application relies. An old agent that is on the network stays there.
+fn would_hide_client_addresses(new: &NewInstance, state: &State) -> bool {
+    let mut groups = Record::<TargetGroup>::list(state, "");
+    state.is_migrated()
+        && !new.attributes.contains_key(CLIENT_ADDRESS_CAPABILITY)
+        && !known_instance(new, state).is_some_and(Instance::hides_client_addresses)
+        && groups.any(|it| it.data.attributes.is_on(CLIENT_ADDRESS_ATTRIBUTE))
+}
+
 /// Whether another instance has the registration's WireGuard key. Peers would send that instance's traffic to the wrong machine.
 fn is_key_taken(new: &NewInstance, state: &State) -> bool {
     let key = new.attributes.get(KEY_ATTRIBUTE).map(String::as_str);
-    let own = if new.returning {
-        Some(new.id)
-    } else {
-        state.instance_with_token(&new.token)
-    };
-    let known = own.and_then(|id| state.instance(&id)?.wireguard_key());
+    let known = known_instance(new, state).and_then(Instance::wireguard_key);
     key.is_some()
         && key != known
         && state

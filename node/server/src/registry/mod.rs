@@ -87,7 +87,12 @@ impl Registry {
                 return Ok(());
             }
             let command = changes.into_command();
-            quorate_api::quotas::check(&state, &Intent::Change(command.clone()))?;
+            let intent = Intent::Change(command.clone());
+            quorate_api::quotas::check(&state, &intent)?;
+            // Quorate's own writes have no caller. They include backups, which must not depend on a cluster's other resources.
+            if !caller.arn.is_empty() {
+                quorate_api::quotas::check_shares(&state, &intent)?;
+            }
             let item = Item {
                 request: entropy::mint().request(),
                 command,

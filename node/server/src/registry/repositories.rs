@@ -172,7 +172,7 @@ impl VolumeRepositories for Repositories {
                     None => sha256(&data),
                 };
                 if access.phase != Phase::Pruning {
-                    check_room(&registry.consensus.state(), data.len() as u64)
+                    check_room(&registry.consensus.state(), files, data.len() as u64)
                         .map_err(Status::resource_exhausted)?;
                     registry
                         .store

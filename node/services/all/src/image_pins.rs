@@ -11,7 +11,7 @@ use quorate_core::state::ImagePin;
 use quorate_core::table::RowKey;
 use quorate_resources::extensions::IMAGE_ID_LABEL;
 use quorate_resources::profile::PIN_LABEL;
-use quorate_services_base::context::{Context, Intent};
+use quorate_services_base::context::Context;
 use quorate_services_base::json::text;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::{access, image_rows};
@@ -125,7 +125,7 @@ pub(crate) fn create<'a>(
             None => Record::with_key(key, pin),
         });
     }
-    commit(steps, changes)
+    steps.apply_changes(changes)
 }
 
 /// Deletes the owner's pins that none of `kept` names.
@@ -142,7 +142,7 @@ pub(crate) fn prune(
     {
         changes.delete_key(row.key.clone());
     }
-    commit(steps, changes)
+    steps.apply_changes(changes)
 }
 
 /// The pins that these containers name.
@@ -172,13 +172,4 @@ pub(crate) fn used_by(
     containers
         .filter_map(|it| ImagePin::key(it.docker_labels.get(PIN_LABEL)?, &it.image))
         .collect()
-}
-
-fn commit(steps: &mut Steps<'_>, changes: Changes) -> Result<(), Exception> {
-    if changes.is_empty() {
-        return Ok(());
-    }
-    steps
-        .apply(Intent::Change(changes.into_command()))
-        .map(drop)
 }

@@ -13,6 +13,7 @@ use quorate_core::table::Transaction;
 use quorate_core::{Command, IdGenerator, Reply, State};
 use quorate_services_base::context::{Caller, Context, Intent, Outcome};
 use quorate_services_base::operation::{Handler, Operation};
+use quorate_services_base::records::Changes;
 use quorate_services_base::{access, quotas};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -111,6 +112,14 @@ impl<'a> Steps<'a> {
             request: self.request(),
             ..*self.cx
         }
+    }
+
+    /// Writes rows directly, unless there are none.
+    pub(crate) fn apply_changes(&mut self, changes: Changes) -> Result<(), Exception> {
+        if !changes.is_empty() {
+            self.apply(Intent::Change(changes.into_command()))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn apply(&mut self, intent: Intent) -> Result<Reply, Exception> {

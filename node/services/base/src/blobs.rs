@@ -2,7 +2,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::State;
-use quorate_core::ids::NodeId;
+use quorate_core::ids::{ClusterName, NodeId};
 use quorate_core::members::Members;
 use quorate_core::table::{BlobPlace, RowKey};
 use quorate_resources::blobs::{Blob, Digest};
@@ -74,9 +74,39 @@ pub fn quota_exceeded(state: &State) -> Exception {
     Exception::new(quorate_aws::exception::Kind::LimitExceeded, text)
 }
 
-/// Records a blob that was just stored. The same changes must add a row that refers to the returned key.
+/// Rejects a new blob of `bytes` that would give a cluster more than is still free, if other clusters exist.
+pub fn check_share(
+    state: &State,
+    owner: Option<&ClusterName>,
+    bytes: u64,
+) -> Result<(), Exception> {
+    let Some(owner) = owner.filter(|_| state.clusters().nth(1).is_some()) else {
+        return Ok(());
+    };
+    quotas::check_count_share(state, owner, Blob::KIND, || {
+        state.table().count_of(owner, Blob::KIND)
+    })?;
+    let held = state.table().blob_bytes_of(owner);
+    let free = room_bytes(state);
+    if held + bytes <= free {
+        return Ok(());
+    }
+    let text = format!(
+        "The cluster {owner} has {} MiB of images and backups, and the remaining {} MiB of the blob store's quota are kept for other clusters. Delete images or backups. An administrator can raise the quota: quorate quota set {} NUMBER",
+        held >> 20,
+        free >> 20,
+        quotas::BLOB_MIB
+    );
+    Err(Exception::new(
+        quorate_aws::exception::Kind::LimitExceeded,
+        text,
+    ))
+}
+
+/// Records a blob that was just stored. A new blob counts for `owner`. The same changes must add a row that refers to the returned key.
 pub fn record(
     state: &State,
+    owner: Option<&ClusterName>,
     digest: &Digest,
     stored: &Blob,
     changes: &mut Changes,
@@ -98,7 +128,11 @@ pub fn record(
     if stored.object.is_some() {
         (row.data.object, row.data.is_object_missing) = (stored.object.clone(), false);
     }
-    changes.put(&row);
+    let is_new = state.table().get(&row.key).is_none();
+    match owner.filter(|_| is_new && state.is_migrated()) {
+        Some(owner) => changes.put_owned(&row, owner),
+        None => changes.put(&row),
+    }
     Ok(row.key)
 }
 

@@ -47,7 +47,10 @@ const OWNED_KINDS: &[&str] = &[
     quorate_core::documents::definition::privileges::ROLE_KIND,
     quorate_core::monitoring::LOG_GROUP,
     "acm:certificate",
+    "application-autoscaling:scalable-target",
+    "cloudwatch:alarm",
     "scheduler:schedule",
+    "scheduler:schedule-group",
 ];
 
 /// The cluster that owns the caller's user or role.

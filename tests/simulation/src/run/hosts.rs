@@ -308,7 +308,14 @@ impl Host {
             .shared
             .machine
             .dns_answers()
-            .map(|_| (PROXY_CAPABILITY.to_owned(), String::new()));
+            .into_iter()
+            .flat_map(|_| {
+                [
+                    PROXY_CAPABILITY,
+                    quorate_resources::elbv2::CLIENT_ADDRESS_CAPABILITY,
+                ]
+            })
+            .map(|name| (name.to_owned(), String::new()));
         // Host 3 simulates an agent of an older release.
         let newer = [
             CONFIRMATION_CAPABILITY,

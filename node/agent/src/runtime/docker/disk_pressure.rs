@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -17,7 +18,11 @@ use super::eviction::{is_running, number};
 use super::{Docker, labels};
 use crate::runtime::{Runtime as _, RuntimeError, TaskId};
 
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The time to measure the tasks and to kill one of them, on a disk that is busy.
+const REACTION: Duration = Duration::from_secs(4);
+/// How many tasks are measured at once.
+const MEASURED_AT_ONCE: usize = 8;
 /// The pause between measurements while the disk is nearly full, if the last measurement found nothing to do.
 const MEASURE_AGAIN: Duration = Duration::from_secs(10);
 /// The time for an evicted task's files to be deleted. Until then, the full disk is no reason to kill another task.
@@ -54,6 +59,33 @@ impl Disk {
     fn is_critical(self) -> bool {
         self.free_bytes < self.kept_free_bytes()
     }
+
+    /// Whether writing at this rate would fill the disk before a later eviction could stop it. A burst on a disk that is mostly
+    /// empty does not count.
+    fn is_filled_soon(self, bytes_per_s: u64) -> bool {
+        self.is_fuller_than(50) && bytes_per_s.saturating_mul(REACTION.as_secs()) > self.free_bytes
+    }
+}
+
+/// A size, and when it was measured.
+#[derive(Clone, Copy)]
+struct Sample {
+    bytes: u64,
+    at: Instant,
+}
+
+impl Sample {
+    fn of(bytes: u64) -> Self {
+        Self {
+            bytes,
+            at: Instant::now(),
+        }
+    }
+
+    fn bytes_per_s_since(self, earlier: Self) -> u64 {
+        let elapsed = (self.at - earlier.at).max(CHECK_EVERY);
+        (self.bytes.saturating_sub(earlier.bytes) as f64 / elapsed.as_secs_f64()) as u64
+    }
 }
 
 /// What one task has written.
@@ -61,13 +93,16 @@ struct Storage {
     bytes: u64,
     /// The part of `bytes` that is on the fullest disk. Layers and volumes can be on different disks.
     bytes_on_disk: u64,
+    /// How fast `bytes_on_disk` has grown since the last measurement.
+    bytes_per_s: u64,
     /// Its `ephemeralStorage`.
     limit_gib: Option<u64>,
     has_ended: bool,
 }
 
 /// The tasks to evict, each with the reason. On a nearly full disk, an ended task goes before a running task, and a running task
-/// goes only if `may_kill`. A task with little storage is not the cause, and stays.
+/// goes only if `may_kill`. A task with little storage is not the cause, and stays. On any other disk, only a task that is itself
+/// about to fill the disk goes.
 fn victims(
     disk: Disk,
     tasks: &BTreeMap<TaskId, Storage>,
@@ -75,11 +110,11 @@ fn victims(
 ) -> BTreeMap<TaskId, String> {
     let mut victims = BTreeMap::new();
     let large = tasks.iter().filter(|(_, task)| {
-        task.bytes_on_disk >= disk.kept_free_bytes() / 2 && (task.has_ended || may_kill)
+        task.bytes_on_disk >= disk.kept_free_bytes() / 2
+            && (task.has_ended || may_kill)
+            && (disk.is_critical() || disk.is_filled_soon(task.bytes_per_s))
     });
-    if disk.is_critical()
-        && let Some((id, task)) = large.max_by_key(|(_, task)| (task.has_ended, task.bytes_on_disk))
-    {
+    if let Some((id, task)) = large.max_by_key(|(_, task)| (task.has_ended, task.bytes_on_disk)) {
         let (free_mib, written_mib) = (disk.free_bytes >> 20, task.bytes_on_disk >> 20);
         let why = format!(
             "The machine's disk had only {free_mib} MiB free, and this task had written the most, {written_mib} MiB. Write lasting data to a volume."
@@ -110,11 +145,15 @@ impl Docker {
         let mut lowest_bytes = 0;
         let mut idle_until = Instant::now();
         let mut spares_until = Instant::now();
+        let mut last_look = Sample::of(u64::MAX);
+        let mut sizes = BTreeMap::new();
         loop {
             sleep(CHECK_EVERY).await;
             let Some(disk) = self.fullest_disk() else {
                 continue;
             };
+            let earlier = std::mem::replace(&mut last_look, Sample::of(disk.used_bytes));
+            let is_filled_soon = disk.is_filled_soon(last_look.bytes_per_s_since(earlier));
             let is_full = disk.is_fuller_than(self.config.image_cleanup_disk_percent);
             self.evictions
                 .is_disk_full
@@ -126,12 +165,17 @@ impl Docker {
             } else {
                 growth_bytes > GIB
             };
-            if !is_due {
+            if !is_due && !is_filled_soon {
                 continue;
             }
             lowest_bytes = disk.used_bytes;
             let may_kill = Instant::now() >= spares_until;
-            match Box::pin(self.evict_for_disk(disk, may_kill)).await {
+            let label = if disk.is_critical() || is_filled_soon {
+                labels::CONTAINER
+            } else {
+                labels::STORAGE_GIB
+            };
+            match Box::pin(self.evict_for_disk(disk, label, may_kill, &mut sizes)).await {
                 Ok(true) => spares_until = Instant::now() + SETTLE,
                 // A killed task is removed as soon as it has ended.
                 Ok(false) if !may_kill => {}
@@ -152,20 +196,31 @@ impl Docker {
             .min_by_key(|disk| disk.free_bytes)
     }
 
-    /// Kills running victims, and removes the files of ended victims. Returns whether there was a victim.
-    async fn evict_for_disk(&self, disk: Disk, may_kill: bool) -> Result<bool, RuntimeError> {
-        let label = if disk.is_critical() {
-            labels::CONTAINER
-        } else {
-            labels::STORAGE_GIB
-        };
+    /// Measures the tasks that have `label`, kills running victims, and removes the files of ended victims. `sizes` has the last
+    /// measurement. Returns whether there was a victim.
+    async fn evict_for_disk(
+        &self,
+        disk: Disk,
+        label: &str,
+        may_kill: bool,
+        sizes: &mut BTreeMap<TaskId, Sample>,
+    ) -> Result<bool, RuntimeError> {
         let tasks = self.containers_by_task(label).await?;
-        let mut storages = BTreeMap::new();
+        let mut measuring = Vec::new();
         for (id, containers) in &tasks {
             // A task between two of its containers has nothing to kill, and still needs its files.
             if self.evictions.has_ended(*id) || containers.iter().any(is_running) {
-                storages.insert(*id, Box::pin(self.storage(*id, containers, disk)).await);
+                measuring
+                    .push(async move { (*id, self.storage(*id, containers, disk).await) }.boxed());
             }
+        }
+        let measured = stream::iter(measuring).buffer_unordered(MEASURED_AT_ONCE);
+        let mut storages: BTreeMap<_, _> = measured.collect().await;
+        let earlier = std::mem::take(sizes);
+        for (id, storage) in &mut storages {
+            let size = Sample::of(storage.bytes_on_disk);
+            storage.bytes_per_s = earlier.get(id).map_or(0, |it| size.bytes_per_s_since(*it));
+            sizes.insert(*id, size);
         }
         // Measuring takes time, in which space may have become free.
         let Some(disk) = self.fullest_disk().filter(|now| now.device == disk.device) else {
@@ -227,6 +282,7 @@ impl Docker {
             bytes: layer_bytes + volume_bytes,
             bytes_on_disk: on_disk(directories.first(), volume_bytes)
                 + on_disk(directories.last(), layer_bytes),
+            bytes_per_s: 0,
             limit_gib: number(&containers[0], labels::STORAGE_GIB),
             has_ended: self.evictions.has_ended(task),
         }
@@ -244,6 +300,7 @@ mod tests {
         let storage = |&(gib, limit_gib, has_ended): &(u64, _, _)| Storage {
             bytes: gib * GIB,
             bytes_on_disk: gib * GIB,
+            bytes_per_s: 0,
             limit_gib,
             has_ended,
         };
@@ -260,6 +317,29 @@ mod tests {
         (0..tasks.len())
             .filter(|number| found.contains_key(&id(*number)))
             .collect()
+    }
+
+    #[test]
+    fn only_a_task_that_is_about_to_fill_the_disk_is_evicted_early() {
+        let is_evicted = |free_mib: u64, mib_per_s: u64| {
+            let disk = Disk {
+                used_bytes: (4096 - free_mib) << 20,
+                free_bytes: free_mib << 20,
+                device: 0,
+            };
+            let storage = Storage {
+                bytes: GIB,
+                bytes_on_disk: GIB,
+                bytes_per_s: mib_per_s << 20,
+                limit_gib: None,
+                has_ended: false,
+            };
+            let task = TaskId::parse(&"0".repeat(32)).unwrap();
+            !victims(disk, &[(task, storage)].into(), true).is_empty()
+        };
+        assert!(is_evicted(1500, 500));
+        assert!(!is_evicted(1500, 100));
+        assert!(!is_evicted(3000, 1000));
     }
 
     #[test]

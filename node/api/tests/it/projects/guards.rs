@@ -300,3 +300,40 @@ fn the_plan_names_the_counts_that_autoscaling_keeps() {
     assert!(site.plan(&scaled(1)).autoscaled.is_empty());
     assert_eq!(site.plan(&scaled(3)).autoscaled["shop-web"], 1);
 }
+
+#[test]
+fn no_port_is_published_while_an_agent_would_hide_its_clients() {
+    let mut site = Site::new();
+    let mut old = quorate_core::samples::instance(2);
+    old.network = Some(NetworkOffer {
+        host: [192, 0, 2, 2].into(),
+        settings: NetworkSettings::default(),
+    });
+    site.api
+        .apply(Command::RegisterInstance(Box::new(old)))
+        .unwrap();
+    let instance = InstanceId::from_u128(2);
+    site.api
+        .apply(Command::Disconnect {
+            instance,
+            session: session(2),
+        })
+        .unwrap();
+    let container =
+        json!({"dockerLabels": {"quorate.profile": "{}"}, "portMappings": [{"containerPort": 80}]});
+    let ports = json!([{"published": 8080, "target": 80, "protocol": "tcp"}]);
+    let submission = up("a", &[with(service("web", &container), "ports", ports)]);
+    let refusal = site
+        .api
+        .own("ApplyProject", submission.clone())
+        .unwrap_err();
+    assert!(
+        refusal.message().contains("too old to pass on"),
+        "{refusal:?}"
+    );
+    site.api.ok(
+        "DeregisterContainerInstance",
+        json!({"containerInstance": instance.to_string(), "force": true}),
+    );
+    site.apply(&submission);
+}

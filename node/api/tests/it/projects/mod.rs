@@ -288,6 +288,7 @@ fn join(api: &mut TestApi, number: u8) {
         "quorate.capability.volume-copies",
         "quorate.capability.stateful",
         "quorate.capability.faults",
+        quorate_resources::elbv2::CLIENT_ADDRESS_CAPABILITY,
     ];
     let mut new = quorate_core::samples::instance(number.into());
     new.network = Some(NetworkOffer {

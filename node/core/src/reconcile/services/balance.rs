@@ -142,7 +142,13 @@ fn protected_until(service_view: &ServiceView<'_>) -> Option<Millis> {
 fn is_wanted(service_view: &ServiceView<'_>) -> bool {
     let spec = &service_view.service.spec;
     let has_room = spec.running_max() > service_view.members.len() as u64;
-    spec.rebalances && spec.can_rebalance() && has_room && service_view.policy.moves_per_minute > 0
+    let mut members = service_view.members.iter();
+    let is_movable = !members.any(|it| service_view.state.is_irreplaceable(it.task));
+    is_movable
+        && spec.rebalances
+        && spec.can_rebalance()
+        && has_room
+        && service_view.policy.moves_per_minute > 0
 }
 
 /// When the next move may begin, given the budget of moves per minute and the backoff after failures. A move is not urgent

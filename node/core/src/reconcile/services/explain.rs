@@ -77,8 +77,6 @@ pub fn missing(state: &State, key: &ServiceKey) -> u64 {
     });
     wants.map_or(0, |service| {
         let policy = Policy::default();
-        let service_view = ServiceView::new(state, service, &policy, state.now());
-        let staying = service_view.staying().count() as u64;
-        service.spec.desired_count.saturating_sub(staying)
+        ServiceView::new(state, service, &policy, state.now()).missing()
     })
 }

@@ -255,7 +255,7 @@ pub(super) fn exited(service_view: &ServiceView<'_>, id: DeploymentId, exit: Fin
 
 pub(super) fn stops_last(service_view: &ServiceView<'_>, task: &Task) -> String {
     let text = format!(
-        "keeps (task {}) running until the other tasks have left (container-instance {}), because its data cannot move.",
+        "keeps (task {}) running until the other tasks have left (container-instance {}), because it cannot move.",
         task.id, task.instance
     );
     of(service_view, text)
@@ -339,7 +339,7 @@ pub(super) fn unchecked(service_view: &ServiceView<'_>) -> String {
 }
 
 pub(super) fn given_up(service_view: &ServiceView<'_>, deployment: &Deployment) -> String {
-    if let Some(exit) = deployment.final_exit {
+    if let Some(exit) = deployment.restarts.final_exit {
         return of(
             service_view,
             format!(

@@ -67,7 +67,7 @@ pub(super) fn transitions(service_view: &ServiceView<'_>, plan: &mut Plan) {
     }
     let is_steady = service_view.is_steady();
     let absent = daemon::left_behind(service_view, primary);
-    if !is_steady && absent.is_empty() && !succeeds_early(service_view, primary) {
+    if !service_view.is_settled() && absent.is_empty() && !succeeds_early(service_view, primary) {
         return;
     }
     if pauses::is_paused(service_view, plan, primary, &[Stage::PostScaleUp]) {
@@ -215,7 +215,11 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
     if is_rollback || status == Some(RolloutStatus::StopRequested) {
         return Some(EarlyEnd::Requested { is_rollback });
     }
-    if let Some(exit) = primary.final_exit {
+    // Without old tasks to keep, the other replicas go on.
+    let has_old_tasks = service_view.members.iter().any(|it| !it.is_of(primary.id));
+    if let Some(exit) = primary.restarts.final_exit
+        && (has_old_tasks || service_view.desired == 0)
+    {
         return Some(EarlyEnd::Exited(exit));
     }
     if primary.traffic.is_some() && !traffic::is_routable(service_view.state, primary) {

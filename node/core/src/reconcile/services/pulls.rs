@@ -52,8 +52,8 @@ pub(super) fn awaited<'a>(
     wants_room: bool,
 ) -> Option<(DeploymentId, impl Fn(&Task) -> bool + use<'a>)> {
     let spec = &service.spec;
-    let lead =
-        pauses::lead(state, service).filter(|it| !it.has_given_up() && it.traffic.is_none())?;
+    let lead = pauses::lead(state, service)
+        .filter(|it| it.rollout != crate::state::Rollout::Failed && it.traffic.is_none())?;
     let is_bound = spec.scheduling == Scheduling::Daemon
         || !state
             .definition(&lead.definition)?

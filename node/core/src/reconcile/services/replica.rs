@@ -19,7 +19,7 @@ const DRAIN_POLL_MS: u64 = 3_000;
 
 pub(super) fn plan_tasks(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let staying = service_view.staying().count() as u64;
-    let missing = service_view.desired.saturating_sub(staying);
+    let missing = service_view.missing();
     let started = start(service_view, plan, missing, mint);
     // Tasks do not count as lacking capacity if they merely exceed the step's size, or if no capacity would help.
     let is_short = !plan.has_more && !plan.is_unplaceable;
@@ -272,7 +272,7 @@ pub(super) fn report_if_blocked(
         .filter_map(|one| one.task.protected_until)
         .min();
     plan.look_at(until);
-    if let Some(failed) = service_view.failed().filter(|_| service_view.lacks_tasks()) {
+    if let Some(failed) = service_view.given_up() {
         plan.emit_about(
             service_view,
             Topic::Blocked,

@@ -8,7 +8,7 @@ use crate::documents::Scheduling;
 use crate::ids::ClusterName;
 use crate::placement::{Pool, Problem, hold};
 use crate::reconcile::Policy;
-use crate::state::{Instance, Service, ServiceStatus, State};
+use crate::state::{Instance, Rollout, Service, ServiceStatus, State};
 
 /// The most tasks of one service for which room is held.
 const HELD_MAX: usize = 100;
@@ -40,7 +40,9 @@ fn held_for(state: &State, service: &Service) -> Option<Vec<Instance>> {
     service_view.replica = state
         .stateful_definition(service)
         .and_then(|_| state.next_replica(service));
-    let lead = service_view.lead.filter(|it| !it.has_given_up())?;
+    let lead = service_view
+        .lead
+        .filter(|it| it.rollout != Rollout::Failed)?;
     let template = TaskTemplate::of(&service_view, &mut Plan::default(), lead)?;
     let provider = template.next_provider(&service_view);
     let rules = match provider.and_then(|it| Pool::of(state, it)) {

@@ -12,7 +12,8 @@ use crate::mint::IdGenerator;
 use crate::reconcile::Policy;
 use crate::state::health::{healthy_at, is_healthy, unhealthy_at};
 use crate::state::{
-    Deployment, DesiredStatus, Health, InstanceStatus, Service, State, Task, TaskSet, TaskStatus,
+    Deployment, DesiredStatus, Health, InstanceStatus, Rollout, Service, State, Task, TaskSet,
+    TaskStatus,
 };
 use crate::time::Millis;
 
@@ -79,7 +80,7 @@ pub(super) struct ServiceView<'a> {
     pub(super) set: Option<DeploymentId>,
     /// The index of the replica that is being placed, if the service is stateful.
     pub(super) replica: Option<u32>,
-    /// The desired count of the service or task set.
+    /// The desired count of the service or task set, without the replicas that have reached their limit on restarts.
     pub(super) desired: u64,
     /// The deployment that tasks should belong to: PRIMARY, or the last completed deployment while a hook blocks PRIMARY's first task.
     pub(super) lead: Option<&'a Deployment>,
@@ -97,6 +98,10 @@ impl<'a> ServiceView<'a> {
         let lead = pauses::lead(state, service);
         let primary = lead.map(|lead| lead.id);
         let tasks = state.live_tasks_of(&service.key);
+        // The old tasks stand in for the replicas of a failed deployment.
+        let ended = lead
+            .filter(|lead| lead.rollout != Rollout::Failed)
+            .map_or(0, |lead| lead.restarts.ended);
         Self {
             state,
             service,
@@ -104,7 +109,7 @@ impl<'a> ServiceView<'a> {
             now,
             set: None,
             replica: None,
-            desired: service.spec.desired_count,
+            desired: service.spec.desired_count.saturating_sub(ended),
             lead,
             members: tasks
                 .map(|task| member(state, service, primary, task, now))
@@ -241,16 +246,29 @@ impl<'a> ServiceView<'a> {
     /// The deployment that may start tasks.
     pub(super) fn starter(&self) -> Option<&'a Deployment> {
         self.lead
-            .filter(|lead| !lead.has_given_up() && !lead.is_draining())
+            .filter(|lead| lead.rollout != Rollout::Failed && !lead.is_draining())
     }
 
-    /// The lead deployment, if it has failed and therefore starts no tasks.
-    pub(super) fn failed(&self) -> Option<&'a Deployment> {
-        self.lead.filter(|lead| lead.has_given_up())
+    /// The lead deployment, if tasks are missing that it will not start.
+    pub(super) fn given_up(&self) -> Option<&'a Deployment> {
+        self.lead.filter(|lead| {
+            lead.restarts.ended > 0 || lead.rollout == Rollout::Failed && self.lacks_tasks()
+        })
+    }
+
+    /// How many tasks the lead deployment has to start. A task that must not be replaced keeps its place until it has ended.
+    pub(super) fn missing(&self) -> u64 {
+        let keeps_place = |member: &&Member<'_>| {
+            member.role == TaskRole::Staying
+                || self.lead.is_some_and(|lead| member.is_of(lead.id))
+                    && self.state.is_irreplaceable(member.task)
+        };
+        let kept = self.members.iter().filter(keeps_place).count() as u64;
+        self.desired.saturating_sub(kept)
     }
 
     /// Whether fewer than the desired number of tasks are staying or merely outdated.
-    pub(super) fn lacks_tasks(&self) -> bool {
+    fn lacks_tasks(&self) -> bool {
         let stay = self.members.iter().filter(|member| match member.role {
             TaskRole::Staying | TaskRole::Outdated => true,
             TaskRole::Draining | TaskRole::Unhealthy | TaskRole::Lost | TaskRole::Ending => false,
@@ -303,8 +321,13 @@ impl<'a> ServiceView<'a> {
         definition.is_some_and(|one| !one.spec.sticky_volumes.is_empty())
     }
 
-    /// Whether there are exactly the desired number of tasks, and all are staying and healthy.
+    /// Whether the service has all its replicas, and nothing is left to do.
     pub(super) fn is_steady(&self) -> bool {
+        self.is_settled() && self.lead.is_none_or(|lead| lead.restarts.ended == 0)
+    }
+
+    /// Whether there are exactly the desired number of tasks, and all are staying and healthy.
+    pub(super) fn is_settled(&self) -> bool {
         let all_well = self
             .members
             .iter()
@@ -357,7 +380,9 @@ fn role(
         TaskRole::Ending
     } else if task.lost_at.is_some() {
         TaskRole::Lost
-    } else if unhealthy_at(task, service.spec.grace_ms).is_some_and(|at| at <= now) {
+    } else if unhealthy_at(task, service.spec.grace_ms).is_some_and(|at| at <= now)
+        && !state.is_irreplaceable(task)
+    {
         TaskRole::Unhealthy
     } else if !takes_tasks {
         TaskRole::Draining

@@ -1,4 +1,4 @@
-//! Tests what a machine without WireGuard gets on an encrypted task network.
+//! Tests which machines may join the task network.
 
 use std::net::Ipv4Addr;
 
@@ -10,7 +10,8 @@ use quorate_core::version::Raise;
 use quorate_core::{Command, StateVersion, samples};
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
-use quorate_resources::Resource as _;
+use quorate_resources::Resource;
+use quorate_resources::elbv2::{CLIENT_ADDRESS_ATTRIBUTE, TargetGroup};
 use quorate_resources::sites::{KEY_ATTRIBUTE, NetworkConfiguration};
 
 use super::node::{Node, eventually};
@@ -25,13 +26,10 @@ fn upgrade() -> Command {
     })
 }
 
-fn encrypt() -> Command {
-    let key = RowKey::new(NetworkConfiguration::KIND, NetworkConfiguration::ID);
+fn put<T: Resource + serde::Serialize>(id: &str, row: &T) -> Command {
+    let key = RowKey::new(T::KIND, id);
     let value = RowValue {
-        body: Document::of(&NetworkConfiguration {
-            is_encrypted: true,
-            ..NetworkConfiguration::default()
-        }),
+        body: Document::of(row),
         tags: Vec::new(),
         references: Vec::new(),
         expires_at: None,
@@ -43,6 +41,14 @@ fn encrypt() -> Command {
         puts: vec![(key, value)],
         ..Transaction::default()
     }))
+}
+
+fn encrypt() -> Command {
+    let configuration = NetworkConfiguration {
+        is_encrypted: true,
+        ..NetworkConfiguration::default()
+    };
+    put(NetworkConfiguration::ID, &configuration)
 }
 
 /// The registration of a machine that offers to join the task network, after the node has decided on the offer.
@@ -107,5 +113,35 @@ async fn a_machine_without_wireguard_is_declined_and_gets_no_peers() {
     assert!(declined.attributes[PROBLEM_ATTRIBUTE].contains("has no WireGuard"));
     let other_key = format!("B{}=", "A".repeat(42));
     assert!(registration(&node, 4, Some(&other_key)).network.is_some());
+    node.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_agent_does_not_join_once_a_port_shows_its_clients() {
+    let node = Node::start().await;
+    node.submit(1, create_default()).await.unwrap();
+    node.submit(2, upgrade()).await.unwrap();
+    let member = Box::new(registration(&node, 1, None));
+    node.submit(4, Command::RegisterInstance(member))
+        .await
+        .unwrap();
+    let mut group: TargetGroup = serde_json::from_value(serde_json::json!({
+        "TargetGroupArn": "", "TargetGroupName": "web", "Protocol": "TCP", "Port": 80, "TargetType": "ip", "IpAddressType": "ipv4",
+        "HealthCheckEnabled": true, "HealthCheckProtocol": "TCP", "HealthCheckPort": "80", "HealthCheckIntervalSeconds": 10,
+        "HealthCheckTimeoutSeconds": 5, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 2, "Attributes": {},
+    }))
+    .unwrap();
+    group
+        .attributes
+        .0
+        .insert(CLIENT_ADDRESS_ATTRIBUTE.to_owned(), "true".to_owned());
+    node.submit(5, put("web/1", &group)).await.unwrap();
+    eventually(&node, "the group", |it| {
+        it.table().count(TargetGroup::KIND) == 1
+    })
+    .await;
+
+    assert!(registration(&node, 1, None).network.is_some());
+    assert!(registration(&node, 2, None).attributes[PROBLEM_ATTRIBUTE].contains("too old"));
     node.end().await;
 }

@@ -150,7 +150,9 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
         }
     };
     let primary = service.primary();
-    if primary.is_some_and(|one| one.has_given_up()) {
+    if primary.is_some_and(|one| one.restarts.ended > 0) {
+        notes.push("A replica has ended, and its restart policy allows no further start.");
+    } else if primary.is_some_and(|one| one.has_given_up()) {
         notes.push("The service's deployment has failed and starts no more tasks.");
     }
     if next.is_some_and(|(why, _)| why.chooser == Chooser::Daemon) {

@@ -167,7 +167,7 @@ fn failure(
             format!("{what}{}", cause.unwrap_or_default()),
         ))
     };
-    if let Some(exit) = deployment.final_exit.filter(|_| desired > 0) {
+    if let Some(exit) = deployment.restarts.final_exit.filter(|_| desired > 0) {
         let next = "Run `quorate restart` or `quorate up` to start it again.";
         return Some(Condition::problem("Exited", format!("The {exit}. {next}")));
     }

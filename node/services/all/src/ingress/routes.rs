@@ -154,16 +154,7 @@ fn redirect() -> Value {
 
 /// Whether the rule is the redirect that this module creates for `host`.
 fn is_redirect(rule: &Rule, host: &str) -> bool {
-    is_only_for(rule, host)
-        && rule.actions.iter().all(|it| match &it.kind {
-            ActionKind::Redirect {
-                redirect_config: to,
-            } => {
-                [&to.protocol, &to.host, &to.port, &to.path]
-                    == ["HTTPS", "#{host}", "443", "/#{path}"]
-            }
-            _ => false,
-        })
+    is_only_for(rule, host) && rule.redirects_to_https()
 }
 
 /// Returns whether there was a redirect.
@@ -204,7 +195,7 @@ pub(super) fn hosts(rule: &Rule) -> &[String] {
 }
 
 fn is_only_for(rule: &Rule, host: &str) -> bool {
-    rule.conditions.len() == 1 && hosts(rule) == [host]
+    rule.only_host() == Some(host)
 }
 
 fn forwards_to(actions: &[Action], group: &str) -> bool {

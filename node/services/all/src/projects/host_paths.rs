@@ -21,11 +21,7 @@ impl Pass<'_> {
             .values()
             .filter(|_| !self.is_removal())
             .flat_map(|it| &it.services);
-        let paths = BTreeSet::from_iter(
-            services
-                .filter_map(Service::profile)
-                .flat_map(|it| it.paths),
-        );
+        let paths = BTreeSet::from_iter(services.flat_map(Service::host_paths));
         let id = format!("{}/{}", self.project.cluster, self.project.name);
         let known: WantedPaths = self.steps.state.table().read(&id).unwrap_or_default();
         if known.paths == paths {
@@ -45,12 +41,7 @@ impl Pass<'_> {
     /// Waits until each agent has said which of the version's paths it has.
     pub(super) fn await_paths(&mut self) -> Flow {
         let cx = self.steps.cx;
-        let paths = BTreeSet::from_iter(
-            self.selected()
-                .into_iter()
-                .filter_map(Service::profile)
-                .flat_map(|it| it.paths),
-        );
+        let paths = BTreeSet::from_iter(self.selected().into_iter().flat_map(Service::host_paths));
         if paths.is_empty()
             || cx.now.as_epoch_seconds() - self.project.versions[0].submitted_at > ANSWER_LIMIT_S
         {

@@ -1,5 +1,5 @@
-//! Keeps the digests of a project's images from one version to the next. As with Docker's local images, services with the same
-//! reference run the same image, until the reference changes or the user asks for a pull.
+//! Keeps the digests of a project's images from one version to the next. A service keeps its image until its
+//! reference changes, or the user asks for a pull of that service.
 
 use quorate_core::State;
 use quorate_core::ids::ServiceKey;

@@ -2,8 +2,8 @@
 
 use quorate_core::State;
 use quorate_resources::elbv2::{
-    ADDRESS_TAG, CLIENT_ADDRESS_ATTRIBUTE, CLIENT_ADDRESS_CAPABILITY, IDLE_TIMEOUT_ATTRIBUTE,
-    Listener, LoadBalancer, SHARED_BALANCER, TargetGroup, forwarded,
+    ADDRESS_TAG, CLIENT_ADDRESS_ATTRIBUTE, IDLE_TIMEOUT_ATTRIBUTE, Listener, LoadBalancer,
+    SHARED_BALANCER, TargetGroup, forwarded,
 };
 use quorate_responses::project::{ADDRESS_IN_USE, Endpoint, Port, Service, Specification};
 use quorate_services_base::records::Record;
@@ -181,7 +181,11 @@ impl Pass<'_> {
                     "/TargetGroups/0/TargetGroupArn",
                 )?
             };
-            let is_reconfigured = self.configure_port_group(service, &group)?;
+            let is_reconfigured = self.configure_port_group(
+                service,
+                &group,
+                !own.iter().any(|it| overlaps(it, port)),
+            )?;
             let is_served = |it: &Listener| {
                 it.bind_address == port.address
                     && forwarded(&it.default_actions)
@@ -221,21 +225,24 @@ impl Pass<'_> {
     }
 
     /// Makes a port behave as one that Docker has published. Returns whether that changed the target group.
-    fn configure_port_group(&mut self, service: &Service, arn: &str) -> Flow<bool> {
+    fn configure_port_group(&mut self, service: &Service, arn: &str, is_new: bool) -> Flow<bool> {
         let state = self.steps.cx.state;
         let Some(group) = ingress::by_arn::<TargetGroup>(&self.steps.state, arn)
             .filter(|_| state.is_migrated() && service.profile().is_some())
         else {
             return Ok(false);
         };
-        // An older agent would not take the connections that carry a client's address.
-        let mut machines = state
-            .instances()
-            .filter(|it| it.connected && it.enabled_network().is_some());
-        if let Some(old) =
-            machines.find(|it| !it.attributes.contains_key(CLIENT_ADDRESS_CAPABILITY))
+        // An older agent would hide a client's address. A port that is published already stays as it is.
+        if let Some(old) = state.instances().find(|it| it.hides_client_addresses())
             && !group.data.attributes.is_on(CLIENT_ADDRESS_ATTRIBUTE)
         {
+            if is_new {
+                return Err(invalid(format!(
+                    "{} cannot publish a port, because the agent of {} is too old to pass on clients' addresses. Upgrade that agent, or run: quorate instance deregister {}",
+                    service.name, old.hostname, old.id
+                ))
+                .into());
+            }
             let note = format!(
                 "{} does not see its clients' addresses yet. Upgrade the agent of {}, and run `quorate up` again.",
                 service.family, old.hostname

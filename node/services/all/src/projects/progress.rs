@@ -1,7 +1,7 @@
 //! Reads from the state how far the deployment of a service, or the run of a job, has come.
 
 use quorate_core::ids::TaskId;
-use quorate_core::state::health::is_healthy;
+use quorate_core::state::health::{is_healthy, unhealthy_at};
 use quorate_core::state::{
     self, Deployment, Health, Rollout, ServiceStatus, StopCode, Task, TaskStatus,
 };
@@ -209,7 +209,7 @@ fn failure(cx: &Context<'_>, service: &state::Service, member: &Member) -> Optio
 /// Why the service starts no more tasks, if that is so. `failed` is a task of its newest deployment that has failed.
 fn given_up(cx: &Context<'_>, service: &state::Service, failed: Option<&Task>) -> Option<Progress> {
     let primary = service.primary().filter(|it| it.has_given_up())?;
-    Some(match primary.final_exit {
+    Some(match primary.restarts.final_exit {
         Some(exit) => Progress {
             task: Some(exit.task),
             ..Progress::new(Stage::Failed, exit.to_string())
@@ -269,6 +269,29 @@ pub(super) fn of_service(
             why_pending(cx, service, primary, running.len()),
         );
     }
+    let has_failed_for_good = |task: &&&Task| {
+        cx.state.is_irreplaceable(task)
+            && unhealthy_at(task, service.spec.grace_ms).is_some_and(|at| at <= cx.now)
+    };
+    if let Some(task) = running.iter().find(has_failed_for_good) {
+        let detail =
+            "a task fails its health check, and its restart policy allows no further start";
+        return Progress {
+            task: Some(task.id),
+            ..Progress::new(Stage::Failed, detail.to_owned())
+        };
+    }
+    of_running(cx, project, service, primary, &running)
+}
+
+/// The progress of a deployment whose tasks are all running.
+fn of_running(
+    cx: &Context<'_>,
+    project: &Project,
+    service: &state::Service,
+    primary: &Deployment,
+    running: &[&Task],
+) -> Progress {
     let has_passed = !running.is_empty() && running.iter().all(|it| it.health() == Health::Healthy);
     let detail = if running.iter().any(|it| it.health() == Health::Unhealthy) {
         "a task is running, but its health check fails".to_owned()
@@ -279,7 +302,7 @@ pub(super) fn of_service(
     {
         problem
     } else if running.iter().any(|it| !is_healthy(it, cx.now)) {
-        why_not_healthy(&running).to_owned()
+        why_not_healthy(running).to_owned()
     } else if service.deployments.len() > 1 || running.len() as u64 > service.spec.desired_count {
         "the old tasks have not stopped yet".to_owned()
     } else if has_surplus_replica(cx, service) {

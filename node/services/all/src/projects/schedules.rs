@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use quorate_responses::admin::{DEFAULT_SCHEDULER_ROLE, TaskScheduleRequest, scheduler_role};
 use quorate_responses::project::{Schedule, Service};
 use quorate_services_automation::scheduler::schedules;
-use quorate_services_base::context::Intent;
 use quorate_services_base::ownership;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_identity::iam::presets::create_scheduler_role;
@@ -167,9 +166,7 @@ impl Pass<'_> {
         }
         let mut changes = Changes::default();
         create_scheduler_role(&self.steps.current(), &self.project.cluster, &mut changes)?;
-        if !changes.is_empty() {
-            self.steps.apply(Intent::Change(changes.into_command()))?;
-        }
+        self.steps.apply_changes(changes)?;
         Ok(scheduler_role(self.project.cluster.as_str()))
     }
 }

@@ -32,12 +32,7 @@ const PATHS_BYTES_MAX: usize = 8 << 10;
 
 /// The paths that agents will look for. Each must be mounted, because only a mount is checked against the submitter's permissions.
 fn host_paths(services: &[Service]) -> Result<BTreeSet<String>, Exception> {
-    let paths = BTreeSet::from_iter(
-        services
-            .iter()
-            .filter_map(Service::profile)
-            .flat_map(|it| it.paths),
-    );
+    let paths = BTreeSet::from_iter(services.iter().flat_map(Service::host_paths));
     let volumes = services
         .iter()
         .flat_map(|it| quorate_services_base::json::items(&it.definition["volumes"]));

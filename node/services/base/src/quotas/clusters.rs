@@ -28,6 +28,12 @@ pub fn check_shares(state: &State, intent: &Intent) -> Result<(), Exception> {
                 .clone()
                 .or_else(|| ownership::of_family(state, family));
             owner.map_or(Ok(()), |it| {
+                check_count_share(state, &it, "ecs:task-definition", || {
+                    let owners = state
+                        .definitions()
+                        .map(|one| ownership::of_family(state, &one.id.family));
+                    owners.filter(|owner| owner.as_ref() == Some(&it)).count()
+                })?;
                 check_bytes(
                     state,
                     &it,
@@ -39,8 +45,13 @@ pub fn check_shares(state: &State, intent: &Intent) -> Result<(), Exception> {
         Intent::Change(Command::Transact(transaction)) => check_rows(state, transaction),
         Intent::Change(Command::CreateService(new)) => {
             let cluster = &new.key.cluster;
-            check_count(state, cluster, "ecs:service", || {
+            check_count_share(state, cluster, "ecs:service", || {
                 state.services_in(cluster).count()
+            })
+        }
+        Intent::Change(Command::RegisterInstance(new)) if !new.returning => {
+            check_count_share(state, &new.cluster, "ecs:container-instance", || {
+                state.instances_in(&new.cluster).count()
             })
         }
         _ => Ok(()),
@@ -54,7 +65,7 @@ fn check_rows(state: &State, transaction: &Transaction) -> Result<(), Exception>
     let new_owners =
         BTreeMap::from_iter(puts.filter_map(|(key, it)| Some((key, it.owner.as_ref()?))));
     for (key, value) in &transaction.puts {
-        let resource = key.part("");
+        let resource = key.charged_resource();
         let Some(owner) = table
             .owner(&resource)
             .or(new_owners.get(&resource).copied())
@@ -73,14 +84,14 @@ fn check_rows(state: &State, transaction: &Transaction) -> Result<(), Exception>
         .into_iter()
         .try_for_each(|((owner, kind), (count, bytes))| {
             if count > 0 {
-                check_count(state, owner, kind, || table.count_of(owner, kind))?;
+                check_count_share(state, owner, kind, || table.count_of(owner, kind))?;
             }
             check_bytes(state, owner, bytes, kind)
         })
 }
 
 /// Where there are several clusters, one gets another resource of a kind only while it has fewer than are free.
-fn check_count(
+pub(crate) fn check_count_share(
     state: &State,
     owner: &ClusterName,
     kind: &str,

@@ -10,6 +10,7 @@ use quorate_responses::admin;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::clusters::check_count_share;
 pub use self::clusters::check_shares;
 use crate::context::{Context, Intent};
 use crate::records::{Changes, Record, Resource};
@@ -179,7 +180,12 @@ pub fn check(state: &State, intent: &Intent) -> Result<(), Exception> {
     let desire = |count| check_desired(state, count);
     let command = match intent {
         Intent::Change(command) | Intent::ChangeSome { command, .. } => command,
-        Intent::Run { ask, .. } => return add("ecs:task", ask.count),
+        Intent::Run { ask, .. } => {
+            add("ecs:task", ask.count)?;
+            return check_count_share(state, &ask.cluster, "ecs:task", || {
+                state.tasks_in(&ask.cluster).count()
+            });
+        }
         Intent::HandOver(_) | Intent::Already(_) => return Ok(()),
     };
     match command {

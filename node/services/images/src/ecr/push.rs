@@ -46,9 +46,21 @@ pub fn add_layer(
     stored: Option<&Blob>,
     changes: &mut Changes,
 ) -> Result<(), Exception> {
-    changes.expect(&rows::repository(cx, None, repository)?);
+    let found = rows::repository(cx, None, repository)?;
+    changes.expect(&found);
     let blob = match stored {
-        Some(stored) => blobs::record(cx.state, digest, stored, changes)?,
+        Some(stored) => {
+            let owner = cx.state.table().owner(&found.key);
+            if cx
+                .state
+                .table()
+                .get(&RowKey::new(Blob::KIND, digest.as_str()))
+                .is_none()
+            {
+                blobs::check_share(cx.state, owner, stored.size)?;
+            }
+            blobs::record(cx.state, owner, digest, stored, changes)?
+        }
         None => RowKey::new(Blob::KIND, digest.as_str()),
     };
     let layer = Layer {

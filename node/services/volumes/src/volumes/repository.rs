@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::State;
+use quorate_core::ids::ClusterName;
 use quorate_core::table::RowKey;
 use quorate_resources::blobs::{Blob, Digest};
 use quorate_responses::admin;
@@ -112,11 +113,18 @@ impl Location {
 
 /// A repository in the blob store.
 #[derive(Clone)]
-pub struct StoredFiles(String);
+pub struct StoredFiles {
+    path: String,
+    /// The volume's cluster, for which the files count.
+    owner: Option<ClusterName>,
+}
 
 impl StoredFiles {
     pub fn of(volume: &Record<Volume>) -> Self {
-        Self(path_of(volume))
+        Self {
+            path: path_of(volume),
+            owner: volume.id().split('/').next().and_then(|it| it.parse().ok()),
+        }
     }
 
     /// The packs whose blob no node has, with their digests. A node may have set such a blob's damaged file aside.
@@ -140,7 +148,7 @@ impl StoredFiles {
     }
 
     fn key(&self, path: &str) -> RowKey {
-        RowKey::new(File::KIND, &format!("{}/{path}", self.0))
+        RowKey::new(File::KIND, &format!("{}/{path}", self.path))
     }
 
     fn digest(&self, state: &State, path: &str) -> Option<Digest> {
@@ -153,7 +161,7 @@ impl StoredFiles {
         state
             .table()
             .resources(File::KIND, &prefix)
-            .map(|row| &row.key.id[self.0.len() + 1..])
+            .map(|row| &row.key.id[self.path.len() + 1..])
             .collect()
     }
 
@@ -197,7 +205,13 @@ impl StoredFiles {
             Some(old) => old.replaced(file),
             None => Record::with_key(key, file),
         };
-        row.references = vec![blobs::record(state, digest, stored, changes)?];
+        row.references = vec![blobs::record(
+            state,
+            self.owner.as_ref(),
+            digest,
+            stored,
+            changes,
+        )?];
         changes.put(&row);
         Ok(())
     }
@@ -286,7 +300,8 @@ pub fn incomplete_volumes(state: &State, has_blob: impl Fn(&str) -> bool) -> Vec
 }
 
 /// Checks that the blob store has room for `bytes`. Backups leave 5% of the quota free, for pruning and for images.
-pub fn check_room(state: &State, bytes: u64) -> Result<(), String> {
+pub fn check_room(state: &State, files: &StoredFiles, bytes: u64) -> Result<(), String> {
+    blobs::check_share(state, files.owner.as_ref(), bytes).map_err(|it| it.message().to_owned())?;
     (blobs::room_bytes(state) >= bytes + blobs::quota_bytes(state) / 20).then_some(()).ok_or_else(|| {
         format!("the cluster's blob store is nearly full. Delete backups with `quorate volume forget`, choose another destination, or run: quorate quota set {} NUMBER", quorate_services_base::quotas::BLOB_MIB)
     })
