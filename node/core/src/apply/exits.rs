@@ -109,30 +109,36 @@ impl Applier<'_> {
         let (Some(limit), Some(member)) = (self.state.restart_limit(task), &task.service) else {
             return;
         };
-        let others = self
-            .state
-            .live_tasks_of(&service.key)
-            .filter(|it| it.id != task.id && it.service == task.service && self.keeps_replica(it));
-        let others = others.count() as u64;
         let has_failed = task.stop_code == Some(StopCode::EssentialContainerExited)
             && task.stopping_at.is_none();
+        let is_interrupted =
+            self.state.is_irreplaceable(task) && !self.was_stopped_on_request(task);
         // The original of a restored cluster may have stopped the task, which is no failure of the task.
-        let uses_restart = has_failed && !self.is_from_backup(task) || self.is_interrupted(task);
+        let uses_restart = has_failed && !self.is_from_backup(task) || is_interrupted;
         let desired = service.spec.desired_count;
+        let others = Vec::from_iter(self.state.live_tasks_of(&service.key).filter(|it| {
+            it.id != task.id && it.service == task.service && it.desired == DesiredStatus::Running
+        }));
         let mut deployments = service.deployments.iter_mut();
         let Some(deployment) = deployments.find(|it| it.id == member.deployment) else {
             return;
         };
         let restarts = &mut deployment.restarts;
+        let (replaced, kept): (Vec<&Task>, Vec<&Task>) = others
+            .into_iter()
+            .partition(|it| self.needs_replacement(it) && !restarts.is_last(it.id));
+        let was_last = restarts.is_last(task.id);
         let count = restarts.take_count(task.id);
-        let is_surplus = others + restarts.ended >= desired;
+        let is_surplus = kept.len() as u64 + restarts.ended >= desired;
         if has_completed || is_surplus {
             return;
         }
-        if !uses_restart {
+        if !uses_restart && (!was_last || self.was_stopped_on_request(task)) {
             restarts.await_next_task(count);
-        } else if count < limit {
+        } else if count < limit && !was_last {
             restarts.await_next_task(count + 1);
+        } else if let Some(original) = replaced.first() {
+            restarts.keep_as_last(original.id);
         } else {
             let essential = task.containers.iter().filter(|it| it.essential);
             restarts.end_replica(FinalExit {
@@ -142,13 +148,11 @@ impl Applier<'_> {
         }
     }
 
-    /// Whether a live task stands for its replica. A task that is being replaced does not.
-    fn keeps_replica(&self, task: &Task) -> bool {
-        let is_replaced = task.lost_at.is_some()
+    fn needs_replacement(&self, task: &Task) -> bool {
+        let is_in_trouble = task.lost_at.is_some()
             || task.health() == Health::Unhealthy
             || !self.is_on_active_instance(task);
-        task.desired == DesiredStatus::Running
-            && (!is_replaced || self.state.is_irreplaceable(task))
+        is_in_trouble && !self.state.is_irreplaceable(task)
     }
 
     fn is_on_active_instance(&self, task: &Task) -> bool {
@@ -156,13 +160,13 @@ impl Applier<'_> {
         instance.is_some_and(|it| it.status == InstanceStatus::Active)
     }
 
-    /// Whether work that must not run twice has ended, other than by a request to replace or remove its task.
-    fn is_interrupted(&self, task: &Task) -> bool {
+    /// Whether a user or the scheduler has stopped the task, for another reason than a drain.
+    fn was_stopped_on_request(&self, task: &Task) -> bool {
         let was_requested = matches!(
             task.stop_code,
             Some(StopCode::UserInitiated | StopCode::ServiceSchedulerInitiated)
         );
-        self.state.is_irreplaceable(task) && !(was_requested && self.is_on_active_instance(task))
+        was_requested && self.is_on_active_instance(task)
     }
 
     /// Records that a task has run on a service's data with other images than the service's last completed deployment has.

@@ -1,6 +1,6 @@
 //! Limits on restarts, which apply to each replica of a project's service as they do to a container under Docker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,8 @@ pub struct Restarts {
     counts: BTreeMap<TaskId, u32>,
     /// The counts of the replicas that wait for their next task.
     waiting: Vec<u32>,
+    /// The live tasks whose replacements have used up their replica's restarts. They keep running, and are not replaced.
+    last_tasks: BTreeSet<TaskId>,
     /// How many replicas get no further task.
     pub ended: u64,
     /// The exit that has ended the last of those replicas.
@@ -30,8 +32,17 @@ impl Restarts {
         self.counts.extend(self.waiting.pop().map(|it| (task, it)));
     }
 
+    pub(crate) fn is_last(&self, task: TaskId) -> bool {
+        self.last_tasks.contains(&task)
+    }
+
+    pub(crate) fn keep_as_last(&mut self, task: TaskId) {
+        self.last_tasks.insert(task);
+    }
+
     /// Forgets a task that has ended, and returns how often its replica had been restarted.
     pub(crate) fn take_count(&mut self, task: TaskId) -> u32 {
+        self.last_tasks.remove(&task);
         self.counts.remove(&task).unwrap_or(0)
     }
 

@@ -260,8 +260,10 @@ impl<'a> ServiceView<'a> {
     pub(super) fn missing(&self) -> u64 {
         let keeps_place = |member: &&Member<'_>| {
             member.role == TaskRole::Staying
-                || self.lead.is_some_and(|lead| member.is_of(lead.id))
-                    && self.state.is_irreplaceable(member.task)
+                || self.lead.is_some_and(|lead| {
+                    lead.restarts.is_last(member.task.id)
+                        || member.is_of(lead.id) && self.state.is_irreplaceable(member.task)
+                })
         };
         let kept = self.members.iter().filter(keeps_place).count() as u64;
         self.desired.saturating_sub(kept)
