@@ -24,7 +24,3 @@ pub mod plan;
 pub mod report;
 pub mod run;
 pub mod workload;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::observer as witness;

@@ -41,10 +41,6 @@ impl BuiltIn {
     }
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{BUILT_IN as READY, BuiltIn as Ready};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,3 @@ mod verdict;
 
 pub use checker::Checker;
 pub use verdict::{About, Counts, InvariantResult, Verdict};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{Checker as Court, InvariantResult as Ruling, invariants as promises};

@@ -549,7 +549,3 @@ fn identity() -> Identity {
     };
     Identity { account, key_pair }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::AppliedState as Standing;

@@ -190,7 +190,3 @@ pub struct Random {
     /// The period within which all faults begin.
     pub within: Duration,
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ProbeKind as Look, Settings as Frame};

@@ -413,7 +413,3 @@ fn undo(journal: &Journal, cluster: &mut Cluster, open: &Open) -> Result<(), Clu
         .close(open.id)
         .map_err(failed_to("record the end of the fault in the journal"))
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{ActiveFault as Underway, FaultTargets as Aim};

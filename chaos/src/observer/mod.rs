@@ -67,7 +67,3 @@ impl Observers {
         }
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::Observers as Witnesses;

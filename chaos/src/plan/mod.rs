@@ -211,7 +211,3 @@ impl fmt::Display for Plan {
         Ok(())
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::Roster as Census;

@@ -156,10 +156,6 @@ fn each(
     Ok(())
 }
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::RunFailure as Trouble;
-
 #[cfg(test)]
 mod tests {
     use quorate_core::ids::NodeId;

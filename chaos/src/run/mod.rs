@@ -215,7 +215,3 @@ fn lock(cluster: &Mutex<Cluster>) -> MutexGuard<'_, Cluster> {
 pub fn plan_file(out: &Path) -> PathBuf {
     out.join(PLAN_FILE)
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{Testbed as Arena, TestbedError as ArenaError};

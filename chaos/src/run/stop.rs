@@ -44,12 +44,6 @@ impl Stop {
         *self.0.borrow()
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_told(&self) -> bool {
-        self.is_requested()
-    }
-
     /// Sleeps for `within`, or until a stop is requested.
     pub(super) async fn wait(&self, within: Duration) {
         // The caller checks for a stop request afterwards.

@@ -44,11 +44,6 @@ impl Testbed {
         }
     }
 
-    #[doc(hidden)]
-    pub fn census(directory: &Path) -> Result<Option<Roster>, ClusterError> {
-        Self::roster(directory)
-    }
-
     /// Opens the cluster in `directory`, or starts a cluster with the size and features that the plan needs.
     ///
     /// # Errors

@@ -101,7 +101,3 @@ impl Workload {
 
 /// The client number recorded for setup calls, deployments and the final read.
 const SETUP_CLIENT: u32 = 0;
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::final_read::{final_read as last_look, wait_for_convergence as come_to_rest};

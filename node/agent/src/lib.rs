@@ -90,7 +90,3 @@ pub use start::{clean, run};
 pub use stored::AssignmentStore;
 pub use volumes::VolumeRunner;
 pub use volumes::pause::{VOLUME_PAUSE, pause_main};
-
-// Names of the first release.
-#[doc(hidden)]
-pub use self::Environment as Surroundings;

@@ -46,9 +46,6 @@ pub fn is_mark(before: Millis, at: Millis, every_ms: u64) -> bool {
     at.0 / every_ms > before.0 / every_ms
 }
 
-#[doc(hidden)]
-pub use crate::released::agreement::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -582,6 +582,3 @@ pub enum Change {
     /// A task that is or was waiting for capacity.
     Waiting(TaskId),
 }
-
-#[doc(hidden)]
-pub use crate::released::command::*;

@@ -291,9 +291,6 @@ impl History {
     }
 }
 
-#[doc(hidden)]
-pub use crate::released::history::*;
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

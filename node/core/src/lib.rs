@@ -54,7 +54,6 @@ pub mod upgrade;
 pub mod version;
 
 mod apply;
-mod released;
 
 pub use apply::{apply, apply_each};
 pub use arn::ArnScope;
@@ -70,6 +69,3 @@ pub use time::Millis;
 pub use version::StateVersion;
 
 // Aliases for the names that the first release used.
-
-#[doc(hidden)]
-pub use crate::released::root::*;

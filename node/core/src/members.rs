@@ -251,9 +251,6 @@ pub fn check(
     Ok(())
 }
 
-#[doc(hidden)]
-pub use crate::released::members::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

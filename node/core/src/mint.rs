@@ -93,9 +93,6 @@ impl IdGenerator {
     }
 }
 
-#[doc(hidden)]
-pub use crate::released::mint::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

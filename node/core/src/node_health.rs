@@ -70,9 +70,6 @@ pub fn better_leader(leader: NodeId, all: &[NodeHealth], voters: usize) -> Optio
 
 // Aliases for the names that the first release used.
 
-#[doc(hidden)]
-pub use crate::released::node_health::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,7 +23,7 @@ use crate::state::{
 use crate::time::Millis;
 use crate::version::StateVersion;
 
-/// The newest snapshot format. This release reads it and all earlier formats.
+/// The newest snapshot format. This release also reads format 7, which the first release wrote.
 ///
 /// Nodes read each other's snapshots, and a node that is rolled back to the previous release reads its own snapshot. A format
 /// that only a newer release can read therefore needs a new [`StateVersion`], and is written only once the state has that
@@ -37,18 +37,6 @@ const FORMAT_WITHOUT_SECTIONS: u32 = 7;
 const ROWS: &str = "rows";
 /// The section that holds the number of transactions on the generic table.
 const TRANSACTIONS: &str = "transactions";
-/// The last format without removed task sets.
-const FORMAT_WITHOUT_PAST_TASK_SETS: u32 = 6;
-/// The last format without a state version. Its states have version 1.
-const FORMAT_WITHOUT_VERSION: u32 = 5;
-/// The last format without access keys and services' client tokens.
-const FORMAT_WITHOUT_ACCESS_KEYS: u32 = 4;
-/// The last format without account settings.
-const FORMAT_WITHOUT_SETTINGS: u32 = 3;
-/// The last format without capacity providers and waiting tasks.
-const FORMAT_WITHOUT_PROVIDERS: u32 = 2;
-/// The first format, which has no services.
-const FORMAT_WITHOUT_SERVICES: u32 = 1;
 
 /// The size limit of a row. A row holds data from a few log entries, and an entry has at most 1 MiB.
 const ROW_MAX_BYTES: usize = 16 << 20;
@@ -60,7 +48,9 @@ pub enum SnapshotError {
     #[error("read snapshot")]
     Io(#[from] io::Error),
     /// The snapshot has an unsupported format.
-    #[error("the snapshot has format {found}, but this release reads only formats 1 to {FORMAT}")]
+    #[error(
+        "the snapshot has format {found}, but this release reads only formats {FORMAT_WITHOUT_SECTIONS} to {FORMAT}"
+    )]
     Format {
         /// The snapshot's format number.
         found: u32,
@@ -217,16 +207,16 @@ fn events(state: &State) -> impl Iterator<Item = &ServiceEvent> {
 /// Reads what [`write`] wrote.
 pub fn read(from: &mut dyn Read) -> Result<State, SnapshotError> {
     let found = u32::from_be_bytes(exactly(from)?);
-    if !(FORMAT_WITHOUT_SERVICES..=FORMAT).contains(&found) {
+    if !(FORMAT_WITHOUT_SECTIONS..=FORMAT).contains(&found) {
         return Err(SnapshotError::Format { found });
     }
-    let mut state = State::default();
-    if found > FORMAT_WITHOUT_VERSION {
-        // First, because a program that does not know the version may not be able to read what follows.
-        state.version = read_row(from)?;
-        if state.version > StateVersion::NEWEST {
-            return Err(SnapshotError::Version(state.version));
-        }
+    // The version comes first, because a program that does not know it may not be able to read what follows.
+    let mut state = State {
+        version: read_row(from)?,
+        ..State::default()
+    };
+    if state.version > StateVersion::NEWEST {
+        return Err(SnapshotError::Version(state.version));
     }
     let (applied_index, now): (u64, Millis) = read_row(from)?;
     (state.applied_index, state.now) = (applied_index, now);
@@ -242,39 +232,26 @@ pub fn read(from: &mut dyn Read) -> Result<State, SnapshotError> {
     read_table(from, |task: Task| state.put_task(task))?;
     read_table(from, |node: NodeRecord| state.put_node(node))?;
     read_idempotency_records(from, &mut state)?;
-    if found > FORMAT_WITHOUT_SERVICES {
-        read_services(from, &mut state)?;
-    }
-    if found > FORMAT_WITHOUT_PROVIDERS {
-        read_table(from, |one: CapacityProvider| state.put_provider(one))?;
-        read_table(from, |task: WaitingTask| state.put_waiting(task))?;
-        read_table(from, |queue: Queue| state.put_queue(queue))?;
-        state.retention_clock = read_row(from)?;
-    } else {
-        // In that format, remembered requests carry the log's time.
-        state.retention_clock = now;
-    }
-    if found > FORMAT_WITHOUT_SETTINGS {
-        read_table(from, |(key, value): ((String, String), String)| {
-            state.settings.insert(key, value);
-        })?;
-    }
-    if found > FORMAT_WITHOUT_ACCESS_KEYS {
-        read_table(from, |key: AccessKey| {
-            state.access_keys.insert(key.id.clone(), Arc::new(key));
-        })?;
-        read_table(
-            from,
-            |(key, record): ((ClusterName, Arc<str>), ServiceTokenRecord)| {
-                state.service_tokens.put(key, record.at, record);
-            },
-        )?;
-    }
-    if found > FORMAT_WITHOUT_PAST_TASK_SETS {
-        read_table(from, |(key, past): ((ServiceKey, String), PastTaskSet)| {
-            state.past_task_sets.put(key, past.at, past);
-        })?;
-    }
+    read_services(from, &mut state)?;
+    read_table(from, |one: CapacityProvider| state.put_provider(one))?;
+    read_table(from, |task: WaitingTask| state.put_waiting(task))?;
+    read_table(from, |queue: Queue| state.put_queue(queue))?;
+    state.retention_clock = read_row(from)?;
+    read_table(from, |(key, value): ((String, String), String)| {
+        state.settings.insert(key, value);
+    })?;
+    read_table(from, |key: AccessKey| {
+        state.access_keys.insert(key.id.clone(), Arc::new(key));
+    })?;
+    read_table(
+        from,
+        |(key, record): ((ClusterName, Arc<str>), ServiceTokenRecord)| {
+            state.service_tokens.put(key, record.at, record);
+        },
+    )?;
+    read_table(from, |(key, past): ((ServiceKey, String), PastTaskSet)| {
+        state.past_task_sets.put(key, past.at, past);
+    })?;
     if found > FORMAT_WITHOUT_SECTIONS {
         read_sections(from, &mut state)?;
     }

@@ -67,9 +67,6 @@ fn release_order(one: &NodeRelease) -> (Option<StateVersion>, Vec<u64>) {
     )
 }
 
-#[doc(hidden)]
-pub use crate::released::upgrade::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

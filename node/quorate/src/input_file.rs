@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use quorate_api::ecs::model;
 pub(crate) use quorate_compose::text_file::{parse_yaml, text};
 use quorate_presentation::definition::member_hint;
+use quorate_services::ecs::model;
 use serde_json::{Map, Value};
 
 use crate::failure::{Exit, Failure};

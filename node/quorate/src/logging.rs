@@ -57,7 +57,7 @@ impl LogSettings {
     /// Starts the log of this process.
     pub(crate) fn start(&self) -> Result<(), Failure> {
         let text = self.log.as_deref().unwrap_or(FILTER_DEFAULT);
-        let filter = EnvFilter::try_new(with_moved_targets(text)).map_err(|error| {
+        let filter = EnvFilter::try_new(text).map_err(|error| {
             let what = format!("invalid log filter {text:?}");
             Failure::new(Exit::Config, what)
                 .because(error)
@@ -93,45 +93,4 @@ fn is_safe(metadata: &Metadata<'_>) -> bool {
 fn colour_is_wanted() -> bool {
     std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
-}
-
-/// The first release logged Raft under `quorate_server::consensus`. To keep old filters working, the most specific directive for
-/// that target is copied to `quorate_raft`, unless the filter already names `quorate_raft`.
-fn with_moved_targets(filter: &str) -> String {
-    let directives = filter
-        .split(',')
-        .map(|directive| directive.split_once('=').unwrap_or((directive, "trace")));
-    let moved = directives.filter(|(target, _)| {
-        *target == "quorate_server" || target.starts_with("quorate_server::consensus")
-    });
-    match moved.max_by_key(|(target, _)| target.len()) {
-        Some((_, level)) if !filter.contains("quorate_raft") => {
-            format!("{filter},quorate_raft={level}")
-        }
-        _ => filter.to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_filter_for_the_server_still_covers_raft() {
-        assert_eq!(
-            with_moved_targets("warn,quorate_server=debug"),
-            "warn,quorate_server=debug,quorate_raft=debug"
-        );
-        assert!(
-            with_moved_targets("quorate_server::consensus=debug,quorate_server=info")
-                .ends_with("info,quorate_raft=debug")
-        );
-        for filter in [
-            "info",
-            "quorate_server::http=debug",
-            "quorate_server=debug,quorate_raft=warn",
-        ] {
-            assert_eq!(with_moved_targets(filter), filter);
-        }
-    }
 }

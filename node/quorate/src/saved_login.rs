@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_api::keychain::{remove_secret, write_secret};
 use quorate_responses::admin::Login;
+use quorate_services::keychain::{remove_secret, write_secret};
 
 use crate::failure::{Exit, Failure};
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_api::keychain::write_secret;
+use quorate_services::keychain::write_secret;
 use toml::Table;
 
 use crate::failure::{Exit, Failure};

@@ -41,7 +41,6 @@ mod node;
 mod proposals;
 mod read_index;
 mod recovery;
-mod released;
 mod shared;
 mod start;
 mod start_error;
@@ -72,8 +71,6 @@ pub use recovery::backup::{
 };
 pub use recovery::new_cluster::{BootstrapOptions, NewClusterError, force_new_cluster};
 pub use recovery::offline::{Contents, InspectError, OfflineStore, inspect};
-#[doc(hidden)]
-pub use released::*;
 pub use start::start;
 pub use start_error::StartError;
 pub use state_machine::ChangeSet;

@@ -260,10 +260,6 @@ impl ArnScope {
     }
 }
 
-// Names of the first release.
-#[doc(hidden)]
-pub use self::ArnScope as Realm;
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

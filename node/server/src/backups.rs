@@ -12,12 +12,12 @@ use std::time::Duration;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use quorate_api::keychain::{Encryptor, Keychain, decrypted_with};
 use quorate_blobstore::{BlobStore, Directory};
 use quorate_core::restoration::Mode;
 use quorate_core::snapshot::Digest;
 use quorate_proto::peer::BackupStatus;
 use quorate_raft::{About, Backup, Consensus};
+use quorate_services::keychain::{Encryptor, Keychain, decrypted_with};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

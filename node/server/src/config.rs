@@ -12,11 +12,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use ipnet::Ipv4Net;
-use quorate_api::keychain::TokenSecret;
 pub use quorate_aws::sigv4::AccessKey;
 use quorate_core::network::NetworkSettings;
 use quorate_core::{ArnScope, Policy};
 use quorate_raft::{EngineKind, Timing};
+use quorate_services::keychain::TokenSecret;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 pub use self::scaling::ScalingGroup;

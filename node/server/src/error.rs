@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use quorate_api::keychain::KeyFileError;
 use quorate_raft::{StartError, StopReason, StoreError};
+use quorate_services::keychain::KeyFileError;
 
 use crate::config::ConfigError;
 use crate::joining::JoinError;

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::admin::fresh_access_key;
-use quorate_api::admin::key_times::expires_at;
-use quorate_api::keychain::{Keychain, write_secret};
-use quorate_api::security::Settings;
 use quorate_core::command::{AccessKeyRejection, NewAccessKey};
 use quorate_core::state::{KeyStatus, State};
 use quorate_core::{Command, Item, Rejection};
 use quorate_pki::Authorities;
 use quorate_raft::Consensus;
+use quorate_services::admin::fresh_access_key;
+use quorate_services::admin::key_times::expires_at;
+use quorate_services::keychain::{Keychain, write_secret};
+use quorate_services::security::Settings;
 use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
@@ -213,7 +213,7 @@ pub(crate) fn endpoint_lines_of(
 /// the certificate. When a copy of the file is sourced on another machine, these lines write the CA there.
 fn endpoint_lines(address: &str, region: &str, authority: Option<(&Path, &str, &str)>) -> String {
     let url = quoted(&format!("https://{address}"));
-    let services = quorate_api::ENDPOINT_NAMES
+    let services = quorate_services::ENDPOINT_NAMES
         .map(|(service, _)| format!("export AWS_ENDPOINT_URL_{service}={url}\n"));
     let bundle = authority.map(|(path, fingerprint, pem)| {
         format!(
@@ -243,7 +243,7 @@ fn write(path: &Path, id: &str, secret: &str, endpoint: &str) -> io::Result<()> 
 
 /// Removes the file, because another node's key was committed first.
 fn remove_unused_file(path: &Path, id: &str) {
-    if let Err(error) = quorate_api::keychain::remove_secret(path) {
+    if let Err(error) = quorate_services::keychain::remove_secret(path) {
         tracing::warn!(key = %id, path = %path.display(), %error, "could not remove the file of an access key that was never created; delete the file");
     }
 }

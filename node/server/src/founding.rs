@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_api::keychain::{remove_secret, write_secret};
-use quorate_api::security::Settings;
 use quorate_core::{Item, StateVersion};
 use quorate_raft::Consensus;
+use quorate_services::keychain::{remove_secret, write_secret};
+use quorate_services::security::Settings;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

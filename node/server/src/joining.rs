@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_api::keychain::{self, KeyFileError, Keychain};
 use quorate_core::ArnScope;
 use quorate_core::ids::NodeId;
 use quorate_pki::Trust;
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{JoinReply, JoinRequest};
 use quorate_raft::{Arrival, Connect, ConsensusConfig, Member, StoreError, put_arn_scope};
+use quorate_services::keychain::{self, KeyFileError, Keychain};
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, NodeAddress, Token};

@@ -1,4 +1,4 @@
-//! A node of the control plane. This crate adds the listeners and background tasks to the API handlers (`quorate-api`), Raft
+//! A node of the control plane. This crate adds the listeners and background tasks to the API handlers (`quorate-services`), Raft
 //! (`quorate-raft`) and the replicated state (`quorate-core`).
 //!
 //! Start reading at [`run`] in `node.rs`, which is all that a program needs. [`NodeServices`] is the same node without sockets.
@@ -45,7 +45,6 @@ mod node;
 mod oidc;
 mod outbound;
 mod own_address;
-mod released;
 mod revocation;
 mod security;
 mod services;
@@ -61,9 +60,7 @@ pub use listeners::address_toward;
 pub use members_file::last_known_peers;
 pub use node::run;
 pub use own_address::{foreign_address, store_detected_address};
-pub use quorate_api::keychain::{self, KeyFileError, Keychain};
 pub use quorate_raft::{entropy, files};
-#[doc(hidden)]
-pub use released::*;
+pub use quorate_services::keychain::{self, KeyFileError, Keychain};
 pub use services::NodeServices;
 pub use setup::{join_cluster, prepare_founding, write_restored_access_key};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_api::keychain::{KeyFileError, Keychain, remove_secret};
 use quorate_core::history::HistoryLimits;
 use quorate_core::ids::NodeId;
 use quorate_pki::Trust;
 use quorate_raft::{Consensus, ConsensusConfig, Member, StartError, StopReason, StoreIdentity};
+use quorate_services::keychain::{KeyFileError, Keychain, remove_secret};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval, timeout};

@@ -10,13 +10,13 @@ use http::header::{ACCEPT, USER_AGENT};
 use http::request::Builder;
 use http_body_util::{BodyExt as _, Full, Limited};
 use parking_lot::Mutex;
-use quorate_api::identity::provider::Provider;
-use quorate_api::outbound::Guard;
-use quorate_api::records::Record;
-use quorate_api::sts::token::{Claims, DOCUMENT_BYTES_MAX, KeySet, UnverifiedToken};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{Millis, State};
 use quorate_outbound::{Client, Options};
+use quorate_services::identity::provider::Provider;
+use quorate_services::outbound::Guard;
+use quorate_services::records::Record;
+use quorate_services::sts::token::{Claims, DOCUMENT_BYTES_MAX, KeySet, UnverifiedToken};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, select_ok};
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use quorate_api::outbound::{Guard, host_and_port};
+use quorate_services::outbound::{Guard, host_and_port};
 use tokio::net::{TcpStream, lookup_host};
 
 /// Each further address of a name is tried this much later (RFC 8305).

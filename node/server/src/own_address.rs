@@ -8,7 +8,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use quorate_api::keychain::write_secret;
+use quorate_services::keychain::write_secret;
 use tokio::time::sleep;
 
 use crate::config::Config;

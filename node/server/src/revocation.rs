@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_api::access::Credential;
 use quorate_raft::Consensus;
+use quorate_services::access::Credential;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 

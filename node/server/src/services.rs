@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use quorate_api::keychain::Keychain;
 use quorate_blobstore::BlobStore;
 use quorate_core::{ArnScope, Policy};
 use quorate_raft::Consensus;
+use quorate_services::keychain::Keychain;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;

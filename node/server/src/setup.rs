@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use quorate_api::keychain::{Keychain, write_secret};
-use quorate_api::security::Settings;
 use quorate_pki::{Credential, JoinToken, PrivateKey, Trust};
 use quorate_proto::machine::machines_client::MachinesClient;
 use quorate_proto::machine::{InviteReply, InviteRequest};
 use quorate_raft::StartError;
 use quorate_resources::sites::NetworkConfiguration;
+use quorate_services::keychain::{Keychain, write_secret};
+use quorate_services::security::Settings;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;

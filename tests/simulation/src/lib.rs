@@ -17,7 +17,6 @@
 //! Start with [`mod@run`], which executes a [`plan`]. [`world`] simulates the environment, [`workload`] generates client
 //! requests, [`invariants`] checks the results, and [`command`] is the command line.
 
-mod aliases;
 pub mod api;
 pub mod command;
 pub mod entropy;
@@ -28,6 +27,3 @@ pub mod run;
 pub mod trace;
 pub mod workload;
 pub mod world;
-
-#[doc(hidden)]
-pub use invariants as promises;

@@ -76,6 +76,3 @@ pub struct ContainerView {
     /// The exit time and exit code, if the container has exited.
     pub ended: Option<(Duration, i32)>,
 }
-
-#[doc(hidden)]
-pub use WorldView as Moment;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_api::keychain::Keychain;
-use quorate_api::volumes::ownership::{Descriptor, RepositoryId};
 use quorate_chaos::cluster::Cluster;
 use quorate_client::Client;
+use quorate_services::keychain::Keychain;
+use quorate_services::volumes::ownership::{Descriptor, RepositoryId};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_api::{Kind, Operation, Service};
 use quorate_client::{client_token, is_read_only};
+use quorate_services::{Kind, Operation, Service};
 use quorate_tests::ecs::{CLUSTER, Ecs, strings};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::Operator;

@@ -17,7 +17,3 @@ pub use lines::{Events, HistoryError, read, write};
 pub use memory::History;
 pub use recorder::{HISTORY_FILE, Recorder};
 pub use trim::trim_response;
-
-// The name from earlier releases.
-#[doc(hidden)]
-pub use trim::trim_response as essence;

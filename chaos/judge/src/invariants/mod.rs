@@ -129,11 +129,6 @@ impl Context<'_> {
         *self.looked += 1;
     }
 
-    #[doc(hidden)]
-    pub fn judged(&mut self) {
-        self.count_check();
-    }
-
     /// Reports a violation, optionally attributed to a node.
     pub fn broken(&mut self, node: impl Into<Option<NodeId>>, what: impl Into<String>) {
         self.broken.push(Violation {
@@ -144,10 +139,3 @@ impl Context<'_> {
         });
     }
 }
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    Context as Scene, Convergence as Rest, DuplicateStart as Twins, Idempotency as Wishes,
-    Invariant as Promise, Resources as Held, Violation as Broken,
-};

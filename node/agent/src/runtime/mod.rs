@@ -450,7 +450,3 @@ pub type Archive = futures::future::BoxFuture<
     'static,
     Result<futures::stream::BoxStream<'static, std::io::Result<bytes::Bytes>>, String>,
 >;
-
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{ListedContainer as Sighting, ListedState as Seen};

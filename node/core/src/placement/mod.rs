@@ -103,6 +103,3 @@ fn refusals(problem: &Problem<'_>, placed: &[Placement]) -> Vec<Refused> {
     };
     problem.live().filter_map(refusal).collect()
 }
-
-#[doc(hidden)]
-pub use crate::released::placement::*;

@@ -128,6 +128,3 @@ pub fn reconcile(
 }
 
 // Aliases for the names that the first release used.
-
-#[doc(hidden)]
-pub use crate::released::reconcile::*;

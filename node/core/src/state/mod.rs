@@ -481,6 +481,3 @@ impl State {
             .map(|(_, id)| *id)
     }
 }
-
-#[doc(hidden)]
-pub use crate::released::state::*;

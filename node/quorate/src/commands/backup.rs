@@ -6,10 +6,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use quorate_api::keychain::{FileKey, Keychain, decrypted, remove_secret};
 use quorate_client::{Client, Download};
 use quorate_raft::{About, check_backup, read_backup};
 use quorate_responses::admin;
+use quorate_services::keychain::{FileKey, Keychain, decrypted, remove_secret};
 use serde_json::{Value, json};
 
 use super::ClientArgs;

@@ -4,13 +4,13 @@ use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::ecr::summaries::incomplete_images;
-use quorate_api::volumes::repository::incomplete_volumes;
 use quorate_blobstore::{Blob, BlobError, Digest, Directory, records};
 use quorate_client::Client;
 use quorate_raft::files::Fs;
 use quorate_raft::read_backup;
 use quorate_server::disaster::Loaded;
+use quorate_services::ecr::summaries::incomplete_images;
+use quorate_services::volumes::repository::incomplete_volumes;
 use serde::Serialize;
 
 use super::backup_source::Source;

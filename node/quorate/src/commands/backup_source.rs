@@ -4,13 +4,13 @@ use std::io;
 use std::path::Path;
 
 use clap::Args;
-use quorate_api::keychain::Keychain;
-use quorate_api::volumes::destinations::PutRequest;
-use quorate_api::volumes::off_site::DESTINATION;
 use quorate_raft::read_backup;
 use quorate_server::destination::Store;
 use quorate_server::destination::off_site::{Entry, candidates};
 use quorate_server::disaster::Loaded;
+use quorate_services::keychain::Keychain;
+use quorate_services::volumes::destinations::PutRequest;
+use quorate_services::volumes::off_site::DESTINATION;
 
 use super::off_site::BucketArgs;
 use super::volume::jobs::note;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_api::check::{self, Report, Verdict};
 use quorate_compose::text_file::{parse_yaml, text_up_to};
 use quorate_presentation::definition::registrable;
+use quorate_services::check::{self, Report, Verdict};
 use serde_json::{Value, json};
 
 use crate::failure::{Exit, Failure};

@@ -1,7 +1,7 @@
 //! `quorate env`: the variables that point AWS tools at a `quorate dev`, for the shell, as JSON, or as a Terraform provider block.
 
 use clap::{Args, ValueEnum};
-use quorate_api::ENDPOINT_NAMES;
+use quorate_services::ENDPOINT_NAMES;
 use serde_json::{Map, Value};
 
 use crate::dev::defaults;
@@ -176,13 +176,13 @@ mod tests {
     fn every_service_has_a_variable_and_no_other_service_is_concerned() {
         let (variables, services) = (
             variables("http://127.0.0.1:6570", String::new()),
-            quorate_api::Service::all(),
+            quorate_services::Service::all(),
         );
         assert!(variables.iter().all(|(name, _)| name != "AWS_ENDPOINT_URL"));
         assert_eq!(
             ENDPOINT_NAMES.len(),
             services
-                .filter(|one| *one != quorate_api::Service::Quorate)
+                .filter(|one| *one != quorate_services::Service::Quorate)
                 .count()
         );
     }

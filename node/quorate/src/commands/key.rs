@@ -127,7 +127,7 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    quorate_api::admin::parse_span(text)
+    quorate_services::admin::parse_span(text)
         .and_then(|span| u64::try_from(span.as_secs()).ok())
         .ok_or_else(|| "expected a span such as 12h or 90d".to_owned())
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
-use quorate_api::admin::parse_span;
 use quorate_client::Client;
 use quorate_responses::{admin, ecs};
+use quorate_services::admin::parse_span;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

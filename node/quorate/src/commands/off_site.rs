@@ -4,10 +4,10 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
-use quorate_api::volumes::destinations::PutRequest;
-use quorate_api::volumes::off_site::DESTINATION;
 use quorate_client::Client;
 use quorate_responses::admin::OffSiteBackup;
+use quorate_services::volumes::destinations::PutRequest;
+use quorate_services::volumes::off_site::DESTINATION;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

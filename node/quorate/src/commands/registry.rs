@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use quorate_api::ecr::names::is_host;
 use quorate_client::Client;
 use quorate_presentation::bytes;
 use quorate_responses::{admin, ecr};
+use quorate_services::ecr::names::is_host;
 use serde_json::json;
 
 use super::ClientArgs;

@@ -5,13 +5,13 @@ use std::net::{TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_api::keychain::{KeyFileError, Keychain, write_secret};
-use quorate_api::records::Changes;
 use quorate_raft::{About, EngineKind};
 use quorate_server::disaster::{
     KeyFile, Loaded, RestoreError, Restored, Target, is_reachable, load, restore_state,
 };
 use quorate_server::{Config, FIRST_ACCESS_KEY};
+use quorate_services::keychain::{KeyFileError, Keychain, write_secret};
+use quorate_services::records::Changes;
 use serde_json::{Map, Value, json};
 
 use super::backup::metadata_json;

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_api::task_access::{DISCOVERY_PATH, KEYS_PATH};
 use quorate_responses::admin;
+use quorate_services::task_access::{DISCOVERY_PATH, KEYS_PATH};
 use serde_json::{Value, json};
 
 use super::ClientArgs;

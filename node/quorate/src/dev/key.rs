@@ -52,7 +52,7 @@ pub(crate) fn read_or_create() -> Result<String, Failure> {
             .create_new(true)
             .mode(0o600)
             .open(&staged)?;
-        let written = writeln!(file, "{}", quorate_api::admin::fresh_access_key().1)
+        let written = writeln!(file, "{}", quorate_services::admin::fresh_access_key().1)
             .and_then(|()| {
                 sudo_user().map_or(Ok(()), |user| {
                     chown(&staged, Some(user.uid.as_raw()), Some(user.gid.as_raw()))

@@ -14,12 +14,12 @@ use instant_acme::{
     RetryPolicy,
 };
 use parking_lot::Mutex;
-use quorate_api::keychain::Keychain;
 use quorate_controllers::certificates::{AcmeDirectory, Order, Progress};
 use quorate_controllers::renewal_advice::Advice;
 use quorate_core::Millis;
 use quorate_outbound::{Client, Options};
 use quorate_pki::PrivateKey;
+use quorate_services::keychain::Keychain;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use quorate_api::outbound::Guard;
 use quorate_outbound::{Client, Failure, Options};
+use quorate_services::outbound::Guard;
 use rustls::ClientConfig;
 
 use crate::outbound::Connector;

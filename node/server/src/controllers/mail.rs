@@ -7,9 +7,9 @@ use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp;
 use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
-use quorate_api::notifications::outgoing::Mail;
-use quorate_api::notifications::settings::MailSecurity;
 use quorate_controllers::deliveries::Outcome;
+use quorate_services::notifications::outgoing::Mail;
+use quorate_services::notifications::settings::MailSecurity;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const TOO_LARGE: u16 = 552;

@@ -15,15 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_api::keychain::Keychain;
-use quorate_api::notifications::outgoing::{Outgoing, Rendered};
-use quorate_api::outbound::Guard;
 use quorate_controllers::certificates::Progress;
 use quorate_controllers::deliveries::Outcome;
 use quorate_controllers::machines::GroupLimits;
 use quorate_controllers::schedules::Attempt;
 use quorate_controllers::{Call, Finished};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
+use quorate_services::keychain::Keychain;
+use quorate_services::notifications::outgoing::{Outgoing, Rendered};
+use quorate_services::outbound::Guard;
 
 pub(crate) use self::runner::Runner;
 use crate::config::ScalingGroup;

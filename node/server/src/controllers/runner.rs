@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use metrics::{counter, histogram};
-use quorate_api::Context;
 use quorate_controllers::alarms::Alarms;
 use quorate_controllers::alerts::Alerts;
 use quorate_controllers::autoscaling::Autoscaling;
@@ -31,6 +30,7 @@ use quorate_core::restoration::Mode;
 use quorate_core::{Change, Millis, State};
 use quorate_raft::{ChangeSet, Consensus};
 use quorate_resources::backoff::Backoff;
+use quorate_services::Context;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};

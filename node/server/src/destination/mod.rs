@@ -8,11 +8,11 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_api::volumes::destinations::Address;
-use quorate_api::volumes::ownership::Descriptor;
-use quorate_api::volumes::repository::from_layout;
 use quorate_blobstore::{BlobError, Bucket, BucketSettings};
 use quorate_core::ids::ClusterName;
+use quorate_services::volumes::destinations::Address;
+use quorate_services::volumes::ownership::Descriptor;
+use quorate_services::volumes::repository::from_layout;
 
 use self::directory::Directory;
 

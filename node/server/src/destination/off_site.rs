@@ -13,15 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};
 
 use bytes::Bytes;
-use quorate_api::keychain::{Encryptor, Keychain, decrypted_with};
-use quorate_api::records::Record;
-use quorate_api::volumes::off_site::{Found, copy_of};
-use quorate_api::volumes::ownership::identity;
-use quorate_api::volumes::policy::BLOB_STORE;
-use quorate_api::volumes::repository::{StoredFiles, layout};
-use quorate_api::volumes::rows::Volume;
 use quorate_blobstore::{BlobError, Digest, Directory, records};
 use quorate_core::{Millis, State};
+use quorate_services::keychain::{Encryptor, Keychain, decrypted_with};
+use quorate_services::records::Record;
+use quorate_services::volumes::off_site::{Found, copy_of};
+use quorate_services::volumes::ownership::identity;
+use quorate_services::volumes::policy::BLOB_STORE;
+use quorate_services::volumes::repository::{StoredFiles, layout};
+use quorate_services::volumes::rows::Volume;
 use serde::{Deserialize, Serialize};
 
 use super::{Store, if_present};

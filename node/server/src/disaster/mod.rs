@@ -9,6 +9,4 @@ mod restore;
 
 pub(crate) use alarm::alarm;
 pub use recover::{Inspection, RecoverError, Recovered, inspect_node, is_reachable, recover};
-#[doc(hidden)]
-pub use recover::{Inspection as Outlook, inspect_node as look, is_reachable as is_there};
 pub use restore::{KeyFile, Loaded, RestoreError, Restored, Target, load, restore, restore_state};

@@ -117,7 +117,7 @@ pub fn recover(data_dir: &Path, inspection: &Inspection) -> Result<Recovered, Re
     // This disk may lack the last entries. The old cluster has no majority, so the new cluster can keep the old cluster's mode.
     let state = &inspection.survivor.holds.state;
     let commands =
-        quorate_api::restoration::first_commands(state, state.mode(), crate::clock::wall());
+        quorate_services::restoration::first_commands(state, state.mode(), crate::clock::wall());
     let cluster_id = inspection
         .survivor
         .force_new_cluster_with(&made, commands)?;

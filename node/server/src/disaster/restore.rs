@@ -4,10 +4,6 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::keychain::{Keychain, decrypted};
-use quorate_api::records::Changes;
-use quorate_api::restoration::first_commands;
-use quorate_api::security::Settings;
 use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::restoration::Mode;
 use quorate_core::snapshot::Digest;
@@ -17,6 +13,10 @@ use quorate_raft::{
     About, BackupError, BootstrapOptions, EngineKind, Member, NewClusterError, force_new_cluster,
     read_backup,
 };
+use quorate_services::keychain::{Keychain, decrypted};
+use quorate_services::records::Changes;
+use quorate_services::restoration::first_commands;
+use quorate_services::security::Settings;
 
 use super::directory;
 use crate::files::{Files, Fs, Open, Sequential};
@@ -185,7 +185,7 @@ pub fn restore_state(
         clock::wall(),
     );
     if let Some(destinations) = drill_destinations {
-        quorate_api::restoration::configure_drill(&state, destinations, &mut changes);
+        quorate_services::restoration::configure_drill(&state, destinations, &mut changes);
     }
     commands.extend((!changes.is_empty()).then(|| changes.into_command()));
     let node = node(&about, target)?;

@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use quorate_api::TaskRoles;
-use quorate_api::ecr::names::ImageName;
 use quorate_core::balancing::Alias;
 use quorate_core::documents::definition::features::{ContainerFeatures, STORAGE};
 use quorate_core::documents::{ContainerSpec, HealthCheck, NetworkMode, Overrides, Scheduling};
@@ -15,6 +13,8 @@ use quorate_core::state::{Confirmation, Container, PortBinding, Task};
 use quorate_core::{ArnScope, State, StateVersion};
 use quorate_proto::agent as wire;
 use quorate_resources::profile;
+use quorate_services::TaskRoles;
+use quorate_services::ecr::names::ImageName;
 use serde_json::{Map, Value, json};
 
 use super::delta::AssignmentDelta;
@@ -311,10 +311,10 @@ fn task_options(state: &State, task: &Task, of_definition: &str) -> String {
         return Value::Object(options).to_string();
     }
     options.insert("hasTaskRole".into(), true.into());
-    let access = quorate_api::task_access::TaskAccess::of(state);
+    let access = quorate_services::task_access::TaskAccess::of(state);
     if access.has_endpoints {
         // The keys of KMS and the file systems of EFS are only records here, so an application needs those of AWS.
-        let names = quorate_api::ENDPOINT_NAMES.iter().map(|it| it.0);
+        let names = quorate_services::ENDPOINT_NAMES.iter().map(|it| it.0);
         options.insert(
             "serviceEndpoints".into(),
             names.filter(|it| !["KMS", "EFS"].contains(it)).collect(),

@@ -1,8 +1,6 @@
 //! Load balancing in an agent's session. Encodes the load balancers' entries of the endpoint table, and turns the proxy's status
 //! into a command. This module does no I/O.
 
-use quorate_api::acm::ProxyCertificate;
-use quorate_api::keychain::Keychain;
 use quorate_core::balancing::{
     Alias, AppProtocol, CheckFailure, IngressInstance, ProxyRole, ProxyStatus, Target, rows,
 };
@@ -13,6 +11,8 @@ use quorate_core::table::Row;
 use quorate_core::{Command, State, StateVersion};
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
+use quorate_services::acm::ProxyCertificate;
+use quorate_services::keychain::Keychain;
 
 use super::report::cut;
 

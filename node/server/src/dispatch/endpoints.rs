@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use quorate_api::keychain::Keychain;
 use quorate_core::State;
 use quorate_core::documents::Protocol;
 use quorate_core::ids::InstanceId;
@@ -15,6 +14,7 @@ use quorate_core::state::HostPort;
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
 use quorate_raft::Consensus;
+use quorate_services::keychain::Keychain;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

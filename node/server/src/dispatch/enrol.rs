@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_api::security::has_key;
+use quorate_services::security::has_key;
 
 use quorate_core::documents::{Capacity, Document};
 use quorate_core::ids::{ClusterName, InstanceId, SessionId};
@@ -98,7 +98,7 @@ pub(super) async fn enrol(
     let (id, incarnation) = commit(dispatcher, command, new.id, deadline).await?;
     // This node may have been behind when it checked first.
     check_own(dispatcher, key, new.id, id)?;
-    let activation = quorate_api::restoration::activation(&dispatcher.consensus.state(), id);
+    let activation = quorate_services::restoration::activation(&dispatcher.consensus.state(), id);
     commit_any(dispatcher, Vec::from_iter(activation), deadline).await?;
     Ok(Enrolled {
         is_certified: key.is_some(),

@@ -1,10 +1,10 @@
 //! Asks an agent which of the projects' host paths its machine has, and records the answer. This module does no I/O.
 
-use quorate_api::records::{Changes, Record};
 use quorate_core::ids::InstanceId;
 use quorate_core::state::{FoundPaths, PathContent};
 use quorate_core::{Command, State};
 use quorate_proto::agent::HostPath;
+use quorate_services::records::{Changes, Record};
 
 /// Returns the paths that the agent must look for, and the command that records its report if that has news.
 pub(super) fn exchange(

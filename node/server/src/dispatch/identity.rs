@@ -1,7 +1,5 @@
 //! Binds a registration to the agent's key, and handles the proofs that a cluster was replaced by a recovery.
 
-use quorate_api::keychain::Keychain;
-use quorate_api::security::{INGRESS_REFUSED, Machine, has_key};
 use quorate_core::balancing::{INGRESS_ATTRIBUTE, INGRESS_DENIED_ATTRIBUTE};
 use quorate_core::command::NewInstance;
 use quorate_core::documents::definition::features::SECRET_CAPABILITIES;
@@ -12,6 +10,8 @@ use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::{Refused, Superseded};
 use quorate_raft::have_same_founders;
 use quorate_resources::sites::{RELAY_ATTRIBUTE, SITE_ATTRIBUTE};
+use quorate_services::keychain::Keychain;
+use quorate_services::security::{INGRESS_REFUSED, Machine, has_key};
 use subtle::ConstantTimeEq as _;
 
 use super::Dispatcher;

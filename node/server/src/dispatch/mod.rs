@@ -33,13 +33,13 @@ mod tests;
 use std::sync::Arc;
 
 use conversation::Conversation;
-use quorate_api::keychain::Keychain;
 use quorate_core::ids::{NodeId, TaskId};
 use quorate_core::network::NetworkSettings;
 use quorate_core::{ArnScope, Policy};
 use quorate_proto::agent::agent_gateway_server::{AgentGateway, AgentGatewayServer};
 use quorate_proto::agent::{FromAgent, ToAgent};
 use quorate_raft::Consensus;
+use quorate_services::keychain::Keychain;
 use roster::Roster;
 use tokio::runtime::Handle;
 use tokio::sync::broadcast::error::RecvError;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use quorate_api::records::Record;
 use quorate_core::command::NewInstance;
 use quorate_core::ids::{InstanceId, TaskId};
 use quorate_core::network::{NetworkOffer, NetworkSettings, PROBLEM_ATTRIBUTE, SUBNET_ATTRIBUTE};
@@ -12,6 +11,7 @@ use quorate_core::{Millis, State, StateVersion};
 use quorate_proto::agent as wire;
 use quorate_resources::elbv2::{CLIENT_ADDRESS_ATTRIBUTE, CLIENT_ADDRESS_CAPABILITY, TargetGroup};
 use quorate_resources::sites::KEY_ATTRIBUTE;
+use quorate_services::records::Record;
 use tokio::time::{Instant, sleep_until};
 
 /// Time for every instance to drop a task from DNS.

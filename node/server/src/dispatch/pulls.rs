@@ -20,7 +20,7 @@ fn due(
 ) -> impl Iterator<Item = (&Task, DeploymentId)> {
     due_pulls(state, instance, now)
         .into_iter()
-        .chain(quorate_api::volumes::pulls::due_on(state, instance))
+        .chain(quorate_services::volumes::pulls::due_on(state, instance))
 }
 
 /// The successor of the task `id`, if the instance has an order to pull its images.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::resolve_secret;
 use quorate_core::command::TaskObserved;
+use quorate_services::resolve_secret;
 
 use super::Dispatcher;
 

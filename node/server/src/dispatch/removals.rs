@@ -7,11 +7,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_api::keychain::Keychain;
-use quorate_api::security::has_key;
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::state::InstanceStatus;
 use quorate_core::{Command, State};
+use quorate_services::keychain::Keychain;
+use quorate_services::security::has_key;
 
 use quorate_proto::agent::Removals;
 use subtle::ConstantTimeEq as _;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::ecr::access::PullGrant;
-use quorate_api::ecs::protect_task;
-use quorate_api::records::{Changes, Record};
-use quorate_api::{TaskRoles, resolve_secret};
 use quorate_core::documents::Tags;
 use quorate_core::state::{ImagePin, Task};
 use quorate_core::{Command, State};
 use quorate_proto::agent::request::Kind;
 use quorate_proto::agent::{PinImage, Protection, Request, Response};
+use quorate_services::ecr::access::PullGrant;
+use quorate_services::ecs::protect_task;
+use quorate_services::records::{Changes, Record};
+use quorate_services::{TaskRoles, resolve_secret};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -109,7 +109,7 @@ async fn values(
         Some(Kind::IdentityToken(_)) => {
             let roles = task_roles(dispatcher, &state);
             let token =
-                quorate_api::task_access::identity_token(&roles, &dispatcher.keychain, task);
+                quorate_services::task_access::identity_token(&roles, &dispatcher.keychain, task);
             ("token", token.map_err(permanent)?)
         }
         Some(Kind::PinImage(pin)) => ("digest", pin_image(dispatcher, task, pin).await?),

@@ -1,13 +1,13 @@
-//! Serves the list of problems that need an operator's attention, as an API response and as a metric. `quorate_api::attention`
+//! Serves the list of problems that need an operator's attention, as an API response and as a metric. `quorate_services::attention`
 //! builds the list.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_api::Operation;
-use quorate_api::attention::{self, Kind};
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
+use quorate_services::Operation;
+use quorate_services::attention::{self, Kind};
 use tokio::time::{Instant, sleep};
 
 use super::{Executor, Request, Response, nodes};
@@ -28,7 +28,7 @@ impl Executor {
             Some(_) => Vec::new(),
         };
         let read =
-            move |cx: &quorate_api::Context<'_>, input| attention::describe(cx, &nodes, input);
+            move |cx: &quorate_services::Context<'_>, input| attention::describe(cx, &nodes, input);
         self.expensive_read(operation, read, request, input).await
     }
 

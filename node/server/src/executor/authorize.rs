@@ -1,10 +1,10 @@
 //! Authorizes a call, and records the decision in the audit log.
 
-use quorate_api::access::{self, Verdict};
-use quorate_api::{Context, Operation};
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::State;
+use quorate_services::access::{self, Verdict};
+use quorate_services::{Context, Operation};
 
 use super::{Executor, Request};
 use crate::security::AuditRecord;
@@ -38,7 +38,7 @@ impl Executor {
         if request.at.is_some() || operation.name == "DescribeChanges" {
             self.authorize(
                 &cx,
-                quorate_api::find("quorate", "ReadPastState")?,
+                quorate_services::find("quorate", "ReadPastState")?,
                 input,
                 true,
             )?;

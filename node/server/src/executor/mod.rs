@@ -14,10 +14,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use quorate_api::access::{self, RightsCache};
-use quorate_api::keychain::Keychain;
-use quorate_api::launch::Authorized;
-use quorate_api::{Caller, Context, Handler, Intent, MonitoringFn, Operation, Outcome, admin, ecs};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::history::At;
@@ -26,6 +22,12 @@ use quorate_core::table::TransactionError;
 use quorate_core::{ArnScope, Command, Item, Policy, Rejection, Reply, State};
 use quorate_proto::peer::BackupStatus;
 use quorate_raft::Consensus;
+use quorate_services::access::{self, RightsCache};
+use quorate_services::keychain::Keychain;
+use quorate_services::launch::Authorized;
+use quorate_services::{
+    Caller, Context, Handler, Intent, MonitoringFn, Operation, Outcome, admin, ecs,
+};
 use tokio::sync::{Mutex, MutexGuard, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -112,7 +114,7 @@ pub struct Executor {
     caught_up_term: Arc<AtomicU64>,
     rights: Arc<RightsCache>,
     pub(crate) tls_names: Arc<OnceLock<Vec<String>>>,
-    checked_rows: Arc<quorate_api::attention::rows::Checked>,
+    checked_rows: Arc<quorate_services::attention::rows::Checked>,
     pub(crate) providers: Arc<crate::oidc::Providers>,
     security: Arc<OnceLock<Arc<Security>>>,
     monitor: Arc<OnceLock<Arc<Monitor>>>,
@@ -472,9 +474,9 @@ impl Executor {
         if access::may_remove_administrator(&cx, operation) {
             access::check_administrator_remains(&cx, &intent)?;
         }
-        quorate_api::quotas::check(&state, &intent)?;
+        quorate_services::quotas::check(&state, &intent)?;
         let input = || operation.input(&request.body);
-        quorate_api::launch::authorize(&cx, operation, input, intent)
+        quorate_services::launch::authorize(&cx, operation, input, intent)
             .inspect_err(|denial| self.record_denial(&cx, operation, denial))
     }
 
@@ -562,9 +564,6 @@ fn state_at(consensus: &Consensus, at: Option<At>) -> Result<Arc<State>, Excepti
             .map_err(admin::gone),
     }
 }
-
-#[doc(hidden)]
-pub use crate::released::in_executor::*;
 
 /// Handlers of logs and metrics merge and encode large results, which must not delay other calls. The threads start with the first such call.
 static QUERY_RUNTIME: std::sync::LazyLock<std::io::Result<tokio::runtime::Runtime>> =

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use quorate_api::attention::NodeReport;
-use quorate_api::json_body;
 use quorate_core::ids::NodeId;
 use quorate_core::node_health::{NodeHealth, health_issues};
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{StatusReply, StatusRequest};
 use quorate_raft::{Consensus, Member};
 use quorate_responses::admin;
+use quorate_services::attention::NodeReport;
+use quorate_services::json_body;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_api::fleet::hooks;
-use quorate_api::json_body;
 use quorate_core::StateVersion;
 use quorate_core::state::{InstanceStatus, State};
 use quorate_core::upgrade::{NodeRelease, plan};
 use quorate_proto::peer::StatusRequest;
 use quorate_responses::admin;
+use quorate_services::fleet::hooks;
+use quorate_services::json_body;
 use tokio::time::Instant;
 
 use super::nodes;

@@ -1,10 +1,10 @@
 //! AssumeRoleWithWebIdentity: fetches the provider's keys, runs the handler, and records the outcome in the audit log.
 
 use bytes::Bytes;
-use quorate_api::Operation;
-use quorate_api::sts::token::UnverifiedToken;
-use quorate_api::sts::web_identity::{ACTION, assume_role};
 use quorate_aws::exception::Exception;
+use quorate_services::Operation;
+use quorate_services::sts::token::UnverifiedToken;
+use quorate_services::sts::web_identity::{ACTION, assume_role};
 
 use super::{Executor, Request};
 use crate::security::AuditRecord;

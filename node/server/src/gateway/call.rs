@@ -7,9 +7,9 @@ pub use quorate_aws::sigv4::{CallContext, KnownKey, Principal};
 use tokio::time::Instant;
 
 use crate::executor::Response;
-pub use quorate_api::Service;
 use quorate_aws::exception::Exception;
 use quorate_core::history::At;
+pub use quorate_services::Service;
 
 /// One authenticated call of one operation, as the listener understood it.
 #[derive(Debug, Clone)]

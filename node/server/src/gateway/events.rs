@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, unfold};
-use quorate_api::ecs::event_line;
 use quorate_aws::exception::{self, Exception};
 use quorate_core::ArnScope;
 use quorate_core::events::{Kind, Point};
 use quorate_core::ids::ClusterName;
 use quorate_raft::{Events, Gap, SequencedEvent};
+use quorate_services::ecs::event_line;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_api::admin::Welcome;
 use quorate_proto::peer::{JoinReply, JoinRequest, Member};
 use quorate_raft::arn_scope_mismatch;
+use quorate_services::admin::Welcome;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::Request;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use quorate_api::admin::key_times::{KEYS_MAX, is_use_news};
 use quorate_core::StateVersion;
+use quorate_services::admin::key_times::{KEYS_MAX, is_use_news};
 use serde_json::json;
 use tokio::time::sleep;
 

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::security::{self, Machine};
 use quorate_aws::sigv4::CallContext;
 use quorate_pki::{JoinToken, PublicKey, Subject};
 use quorate_proto::REMOVED_FROM_CLUSTER;
 use quorate_proto::machine::machines_server::{Machines, MachinesServer};
 use quorate_proto::machine::{CertifyReply, CertifyRequest, InviteReply, InviteRequest};
+use quorate_services::security::{self, Machine};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;

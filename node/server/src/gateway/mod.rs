@@ -19,17 +19,17 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate_api::account_aliases::AccountAliases;
-use quorate_api::admin::key_times::is_expired;
-use quorate_api::keychain::Keychain;
-use quorate_api::sts::Session;
-use quorate_api::{Caller, Handler, Kind, Operation};
 use quorate_aws::exception::{self, Exception};
 use quorate_aws::sigv4::SessionScope;
 use quorate_core::state::KeyStatus;
 use quorate_core::{ArnScope, Policy, StateVersion, version};
 use quorate_proto::peer::relay_server::RelayServer;
 use quorate_raft::{Consensus, Handshake, Leaderless};
+use quorate_services::account_aliases::AccountAliases;
+use quorate_services::admin::key_times::is_expired;
+use quorate_services::keychain::Keychain;
+use quorate_services::sts::Session;
+use quorate_services::{Caller, Handler, Kind, Operation};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -46,8 +46,6 @@ use crate::security::Security;
 pub use self::backup::Saving;
 pub use self::call::{Answer, Call, CallContext, KnownKey, Principal, Service};
 pub use self::events::{From, WatchItem, WatchRequest};
-#[doc(hidden)]
-pub use self::events::{WatchItem as Seen, WatchRequest as WatchAsk};
 
 /// The most concurrent writes. It is half of the listener's limit on calls, which leaves capacity for reads. Reads do not wait for a disk.
 const WRITES: usize = 2048;
@@ -140,7 +138,7 @@ impl Gateway {
         )?;
         let has_origin = session.has_origin(&self.consensus.state(), self.consensus.clock().wall());
         (session.access_key_id == id && has_origin).then(|| KnownKey {
-            secret: quorate_api::sts::session_secret(keychain, token),
+            secret: quorate_services::sts::session_secret(keychain, token),
             begun_by: session.begun_by,
             arn: session.arn,
             user_id: session.user_id,
@@ -169,7 +167,7 @@ impl Gateway {
                 self.executor.arn_scope().account,
                 key.user
             ),
-            user_id: quorate_api::admin::user_id(&key.user),
+            user_id: quorate_services::admin::user_id(&key.user),
             expires_at: None,
             session: SessionScope::default(),
         })
@@ -179,7 +177,7 @@ impl Gateway {
     pub async fn call(&self, mut call: Call) -> Answer {
         self.resolve_aliases(&mut call);
         self.used_keys.note(&call.principal.access_key_id);
-        let answer = match quorate_api::find(call.service.name(), &call.operation) {
+        let answer = match quorate_services::find(call.service.name(), &call.operation) {
             Ok(operation) => tokio::select! {
                 biased;
                 answer = self.answer(operation, &call) => answer,

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
-use quorate_api::{Caller, Kind};
 use quorate_aws::exception::Exception;
 use quorate_proto::peer::relay_server::Relay;
 use quorate_proto::peer::{
     Answers, Calls, JoinReply, JoinRequest, StatusReply, StatusRequest, SubmitReply, SubmitRequest,
 };
 use quorate_raft::Member;
+use quorate_services::{Caller, Kind};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request as Message, Response, Status, Streaming};
@@ -97,7 +97,7 @@ fn execute(
 }
 
 async fn execute_as_leader(gateway: &Gateway, submitted: SubmitRequest) -> SubmitReply {
-    let operation = quorate_api::find(&submitted.service, &submitted.operation)
+    let operation = quorate_services::find(&submitted.service, &submitted.operation)
         .ok()
         .filter(|operation| operation.kind() == Kind::Write);
     let Some(operation) = operation else {

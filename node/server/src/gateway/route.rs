@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::Operation;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::ids::RequestId;
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{SubmitReply, SubmitRequest};
 use quorate_raft::{Consensus, Leadership, Member};
+use quorate_services::Operation;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::watch;

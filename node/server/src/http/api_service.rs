@@ -558,7 +558,7 @@ impl ApiService {
 /// Parses the `X-Quorate-At` header of a point-in-time read.
 fn moment(parts: &Parts) -> Result<Option<At>, Exception> {
     let text = single(&parts.headers, &AT)?;
-    text.map(|text| quorate_api::admin::moment(text, clock::wall()))
+    text.map(|text| quorate_services::admin::moment(text, clock::wall()))
         .transpose()
 }
 

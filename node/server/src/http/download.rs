@@ -16,7 +16,7 @@ impl ApiService {
         let Some(consensus) = self.gateway.as_ref().map(|it| it.consensus().clone()) else {
             return response;
         };
-        let credential = quorate_api::access::Credential::of(
+        let credential = quorate_services::access::Credential::of(
             &consensus.state(),
             &by.arn,
             &by.access_key_id,

@@ -3,7 +3,7 @@
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
-use quorate_api::task_access::{DISCOVERY_PATH, KEYS_PATH, TaskAccess};
+use quorate_services::task_access::{DISCOVERY_PATH, KEYS_PATH, TaskAccess};
 
 use super::response_body::ResponseBody;
 use crate::gateway::Gateway;

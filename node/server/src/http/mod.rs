@@ -136,6 +136,3 @@ fn service(api_service: ApiService, timeouts: Timeouts) -> Service {
 }
 
 // Names of the first release.
-
-#[doc(hidden)]
-pub use crate::released::in_http::*;

@@ -1,9 +1,9 @@
 //! The principals of requests that have no signature.
 
 use http::request::Parts;
-use quorate_api::sts::Session;
 use quorate_aws::codec::query;
 use quorate_aws::sigv4::is_access_key;
+use quorate_services::sts::Session;
 
 use super::api_service::ApiService;
 use super::request_head::origin;

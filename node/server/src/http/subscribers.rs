@@ -3,9 +3,9 @@
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response};
-use quorate_api::notifications::signing::SigningKey;
 use quorate_aws::codec::query;
 use quorate_aws::exception::Exception;
+use quorate_services::notifications::signing::SigningKey;
 use serde_json::Value;
 use tokio::time::Instant;
 

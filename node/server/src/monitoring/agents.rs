@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use quorate_api::security::{Machine, has_key};
 use quorate_core::ids::InstanceId;
 use quorate_core::state::InstanceStatus;
 use quorate_pki::PublicKey;
 use quorate_proto::monitoring::agent_monitoring_server::AgentMonitoring;
+use quorate_services::security::{Machine, has_key};
 
 use quorate_proto::monitoring::{
     Empty, ListenRequest, SessionFrame, SessionRequest, Shipment, UsageReport,

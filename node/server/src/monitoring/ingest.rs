@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::TaskRoles;
-use quorate_api::logs::{Destination, MissingGroup, metric_filters};
 use quorate_core::ids::InstanceId;
 use quorate_core::{Item, StateVersion, version};
 use quorate_logstore::{BlockBuilder, Line, check_block};
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{Block, Shipment, Source};
+use quorate_services::TaskRoles;
+use quorate_services::logs::{Destination, MissingGroup, metric_filters};
 use tokio::time::Instant;
 use tonic::Status;
 

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::logs::Retention;
 use quorate_logstore::Store;
 use quorate_proto::monitoring::node_monitoring_server::NodeMonitoring;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{
     AuditQuery, NodeReply, NodeRequest, Series, SeriesRange, SessionFrame,
 };
+use quorate_services::logs::Retention;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -116,7 +116,7 @@ impl Monitor {
             Kind::Audit(query) => reply.audit_lines = self.search_own_audit_log(query).await?,
             // Only in a closed cluster is the caller known to be a node.
             Kind::AddKeys(_)
-                if !quorate_api::security::Settings::of(&self.consensus.state()).is_closed =>
+                if !quorate_services::security::Settings::of(&self.consensus.state()).is_closed =>
             {
                 return Err(Status::permission_denied(
                     "the cluster is not closed; run `quorate secure` first",
@@ -141,7 +141,7 @@ impl Monitor {
         let read = self.consensus.spawn_blocking(move || {
             let _turn = turn;
             let keys = this.series.read().keys_to_search(&ranges);
-            let found = quorate_api::cloudwatch::math::search::find(&keys, &ranges);
+            let found = quorate_services::cloudwatch::math::search::find(&keys, &ranges);
             this.series.read().read_ranges(&ranges, &found)
         });
         read.await.map_err(unavailable)

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use ::metrics::{counter, gauge};
 use futures::future::join_all;
-use quorate_api::cloudwatch::{Points, UsageLabels};
 use quorate_core::State;
 use quorate_core::ids::InstanceId;
 use quorate_proto::monitoring::node_request::Kind;
@@ -17,6 +16,7 @@ use quorate_proto::monitoring::{
 };
 use quorate_raft::Member;
 use quorate_resources::sites::{METERED_ATTRIBUTE, METERED_USAGE_EVERY_S};
+use quorate_services::cloudwatch::{Points, UsageLabels};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::Status;
 

@@ -18,8 +18,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use quorate_api::cloudwatch::{Points, SeriesStore};
-use quorate_api::keychain::Keychain;
 use quorate_core::ArnScope;
 use quorate_core::ids::InstanceId;
 use quorate_logstore::Store;
@@ -28,6 +26,8 @@ use quorate_proto::monitoring::agent_monitoring_server::AgentMonitoringServer;
 use quorate_proto::monitoring::node_monitoring_server::NodeMonitoringServer;
 use quorate_proto::monitoring::{NodeReply, SeriesQuery, SeriesRange, node_request};
 use quorate_raft::{Connect, Consensus, Wire};
+use quorate_services::cloudwatch::{Points, SeriesStore};
+use quorate_services::keychain::Keychain;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

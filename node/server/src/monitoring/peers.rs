@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_api::monitoring::{Monitoring, Replies};
 use quorate_aws::exception::Exception;
 use quorate_core::ids::NodeId;
 use quorate_proto::monitoring::node_monitoring_client::NodeMonitoringClient;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{Block, NodeReply, NodeRequest, Series};
 use quorate_raft::Member;
+use quorate_services::monitoring::{Monitoring, Replies};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::logs::Retention;
 use quorate_logstore::{SegmentBlocks, Store};
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{BlockSpans, Shipment};
 use quorate_raft::Member;
+use quorate_services::logs::Retention;
 use tokio::time::sleep;
 use tonic::Status;
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use parking_lot::Mutex;
-use quorate_api::ecs::execute::Grant;
 use quorate_core::StateVersion;
 use quorate_core::ids::InstanceId;
 use quorate_proto::monitoring::node_monitoring_client::NodeMonitoringClient;
@@ -17,6 +16,7 @@ use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::session_frame::Body;
 use quorate_proto::monitoring::{Accept, SessionFrame, SessionRequest, TerminalSize, UserCommand};
 use quorate_raft::Member;
+use quorate_services::ecs::execute::Grant;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt as _;

@@ -178,6 +178,3 @@ fn only(outcomes: Vec<Outcome>) -> Outcome {
         .next()
         .expect("one outcome for each item, and one item was proposed")
 }
-
-#[doc(hidden)]
-pub use crate::released::in_planner::*;

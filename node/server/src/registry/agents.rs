@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use quorate_api::ecr::access::PullGrant;
-use quorate_api::ecr::rows::{self, Image};
 use quorate_proto::blobs::images_server::{Images, ImagesServer};
 use quorate_proto::blobs::{PullRequest, Pulled};
+use quorate_services::ecr::access::PullGrant;
+use quorate_services::ecr::rows::{self, Image};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 

@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use http::Method;
-use quorate_api::blobs::{quota_exceeded, room_bytes};
-use quorate_api::ecr::push::add_layer;
-use quorate_api::ecr::rows::{self, Layer};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_blobstore::{Blob, BlobError, Content, Digest, Upload};
 use quorate_core::table::RowKey;
 use quorate_resources::Resource as _;
+use quorate_services::blobs::{quota_exceeded, room_bytes};
+use quorate_services::ecr::push::add_layer;
+use quorate_services::ecr::rows::{self, Layer};
 
 use super::RegistryError;
 use super::route::{Body, Exchange, Reply, Response, digest, response, with_headers};

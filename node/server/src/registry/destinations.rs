@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_api::records::{Changes, Record};
-use quorate_api::volumes::destinations::{self, Address, Destination};
-use quorate_api::volumes::listing::{self, Listed};
-use quorate_api::volumes::off_site;
-use quorate_api::volumes::ownership::Descriptor;
-use quorate_api::volumes::rows::{Backup, Volume};
-use quorate_api::{Caller, Operation};
 use quorate_aws::exception::Exception;
 use quorate_controllers::destinations::Work;
 use quorate_core::State;
 use quorate_core::restoration::Mode;
+use quorate_services::records::{Changes, Record};
+use quorate_services::volumes::destinations::{self, Address, Destination};
+use quorate_services::volumes::listing::{self, Listed};
+use quorate_services::volumes::off_site;
+use quorate_services::volumes::ownership::Descriptor;
+use quorate_services::volumes::rows::{Backup, Volume};
+use quorate_services::{Caller, Operation};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -261,7 +261,9 @@ impl Registry {
                 }
             }
         }
-        Ok(quorate_api::json_body(&json!({"lateDestinations": late})))
+        Ok(quorate_services::json_body(
+            &json!({"lateDestinations": late}),
+        ))
     }
 
     /// CheckBackupDestination: lists the destination, and writes and deletes a file. A drill only lists.
@@ -287,6 +289,8 @@ impl Registry {
         let may_delete = timeout(CALL_LIMIT, attempt).await.unwrap_or_else(|late| Err(late.into())).map_err(|why| {
             Exception::client(format!("Node {} cannot write to the destination. Check its URL or path, and the key. The cause: {:.600}", self.consensus.node(), why.to_string()))
         })?;
-        Ok(quorate_api::json_body(&json!({"mayDelete": may_delete})))
+        Ok(quorate_services::json_body(
+            &json!({"mayDelete": may_delete}),
+        ))
     }
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt as _;
-use quorate_api::ecr::manifest::{MANIFEST_BYTES_MAX, Manifest, OCI_INDEX};
-use quorate_api::ecr::push::Push;
-use quorate_api::ecr::rows::{self, Image, Tag};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_blobstore::{BlobError, Content, Digest, sha256};
+use quorate_services::ecr::manifest::{MANIFEST_BYTES_MAX, Manifest, OCI_INDEX};
+use quorate_services::ecr::push::Push;
+use quorate_services::ecr::rows::{self, Image, Tag};
 use serde_json::json;
 use tokio::time::timeout;
 

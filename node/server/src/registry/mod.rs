@@ -1,4 +1,4 @@
-//! The image registry: the OCI distribution API and the pulls of agents, over the blob store and the records of `quorate_api::ecr`.
+//! The image registry: the OCI distribution API and the pulls of agents, over the blob store and the records of `quorate_services::ecr`.
 //!
 //! The node that receives a push stores the bytes, computes the change after a read barrier, and submits it as a transaction.
 //! This module opens no sockets for that, so the simulation runs it too.
@@ -17,16 +17,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use quorate_api::ecr::images::{self, BatchGet};
-use quorate_api::ecr::names::{ALIASES_MAX, is_known_host};
-use quorate_api::ecr::push::Push;
-use quorate_api::ecr::rows::{self, Image};
-use quorate_api::records::Changes;
-use quorate_api::{Caller, Context, Intent, Operation};
 use quorate_aws::exception::Exception;
 use quorate_blobstore::{BlobError, BlobStore};
 use quorate_core::{Item, State, StateVersion};
 use quorate_raft::Consensus;
+use quorate_services::ecr::images::{self, BatchGet};
+use quorate_services::ecr::names::{ALIASES_MAX, is_known_host};
+use quorate_services::ecr::push::Push;
+use quorate_services::ecr::rows::{self, Image};
+use quorate_services::records::Changes;
+use quorate_services::{Caller, Context, Intent, Operation};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -88,10 +88,10 @@ impl Registry {
             }
             let command = changes.into_command();
             let intent = Intent::Change(command.clone());
-            quorate_api::quotas::check(&state, &intent)?;
+            quorate_services::quotas::check(&state, &intent)?;
             // Quorate's own writes have no caller. They include backups, which must not depend on a cluster's other resources.
             if !caller.arn.is_empty() {
-                quorate_api::quotas::check_shares(&state, &intent)?;
+                quorate_services::quotas::check_shares(&state, &intent)?;
             }
             let item = Item {
                 request: entropy::mint().request(),

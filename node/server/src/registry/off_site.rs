@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use quorate_api::Caller;
-use quorate_api::ecr::summaries::incomplete_images;
-use quorate_api::keychain::Keychain;
-use quorate_api::volumes::destinations;
-use quorate_api::volumes::off_site::{DESTINATION, Mirror, OffSite, Plan};
-use quorate_api::volumes::repository::{CONFIG, DAMAGED, Location, damaged_path};
 use quorate_aws::exception::Exception;
 use quorate_blobstore::{Blob, Digest, records};
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
 use quorate_raft::Backup;
 use quorate_resources::Resource as _;
+use quorate_services::Caller;
+use quorate_services::ecr::summaries::incomplete_images;
+use quorate_services::keychain::Keychain;
+use quorate_services::volumes::destinations;
+use quorate_services::volumes::off_site::{DESTINATION, Mirror, OffSite, Plan};
+use quorate_services::volumes::repository::{CONFIG, DAMAGED, Location, damaged_path};
 use sha2::{Digest as _, Sha256};
 
 use super::Registry;

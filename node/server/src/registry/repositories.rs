@@ -9,15 +9,6 @@ use std::sync::Arc;
 use base64::Engine as _;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use quorate_api::security::Machine;
-use quorate_api::volumes::destinations::Address;
-use quorate_api::volumes::repository::{
-    CONFIG, DAMAGED, DIRECTORIES, LOCKS, Location, Read, StoredFiles, check_room, damaged_path,
-    layout,
-};
-use quorate_api::volumes::rows::Phase;
-use quorate_api::volumes::steps::{self, Access};
-use quorate_api::{Caller, Operation};
 use quorate_aws::exception::Exception;
 use quorate_blobstore::{Blob, BlobError, sha256};
 use quorate_core::State;
@@ -26,6 +17,15 @@ use quorate_proto::agent::volume_repositories_server::{
 };
 use quorate_proto::agent::{FileCheck, RepositoryData, RepositoryFile, RepositoryListing};
 use quorate_responses::admin::VolumeRepositoryFiles;
+use quorate_services::security::Machine;
+use quorate_services::volumes::destinations::Address;
+use quorate_services::volumes::repository::{
+    CONFIG, DAMAGED, DIRECTORIES, LOCKS, Location, Read, StoredFiles, check_room, damaged_path,
+    layout,
+};
+use quorate_services::volumes::rows::Phase;
+use quorate_services::volumes::steps::{self, Access};
+use quorate_services::{Caller, Operation};
 use tonic::{Code, Request, Response, Status};
 
 use super::{Registry, exception};
@@ -410,6 +410,6 @@ impl Registry {
                 ..VolumeRepositoryFiles::default()
             },
         };
-        Ok(quorate_api::json_body(&response))
+        Ok(quorate_services::json_body(&response))
     }
 }

@@ -398,7 +398,7 @@ mod tests {
             ),
         ];
         for (service, name, input) in cases {
-            let model = quorate_api::find(service, name).unwrap().model();
+            let model = quorate_services::find(service, name).unwrap().model();
             let text = Value::from(AuditRecord::masked(model, name, input.as_object().unwrap()))
                 .to_string();
             assert!(text.contains("db") && !text.contains("hidden"), "{text}");

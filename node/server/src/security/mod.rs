@@ -20,12 +20,12 @@ use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use parking_lot::Mutex;
-use quorate_api::keychain::Keychain;
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
 use quorate_pki::{Authorities, Credential, PrivateKey, Subject, Trust};
 use quorate_proto::peer::PlainCaller;
 use quorate_raft::Connect;
+use quorate_services::keychain::Keychain;
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::sync::watch;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_api::security::Settings;
 use quorate_core::StateVersion;
 use quorate_raft::{Connect, Consensus};
+use quorate_services::security::Settings;
 use tokio::time::sleep;
 
 use super::{Current, Security, listener, store};

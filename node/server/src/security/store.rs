@@ -4,9 +4,9 @@
 use std::io;
 use std::path::Path;
 
-use quorate_api::keychain::{remove_secret, write_secret};
-use quorate_api::security::Settings;
 use quorate_pki::Authorities;
+use quorate_services::keychain::{remove_secret, write_secret};
+use quorate_services::security::Settings;
 use serde::{Deserialize, Serialize};
 
 use crate::files::{Files as _, Fs};

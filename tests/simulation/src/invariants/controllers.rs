@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::fleet::roll::{self, Roll};
-use quorate_api::fleet::scaling::{self, Machine};
-use quorate_api::records::Record;
 use quorate_core::State;
 use quorate_core::state::InstanceStatus;
 use quorate_resources::autoscaling::Activity;
 use quorate_resources::cloudwatch::{Alarm, AlarmState};
+use quorate_services::fleet::roll::{self, Roll};
+use quorate_services::fleet::scaling::{self, Machine};
+use quorate_services::records::Record;
 
 use super::{Context, Invariant, Seen};
 use crate::plan::Scenario;

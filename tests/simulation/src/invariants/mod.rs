@@ -56,8 +56,6 @@ pub use idempotency::ATTEMPT;
 pub use quorate_judge::invariants::{NodeView, Violation};
 pub use table::{Row, Settings, TABLE};
 pub use timeline::{Timeline, Touched};
-#[doc(hidden)]
-pub use {Checker as Watch, Violation as Broken};
 
 use truth::GroundTruth;
 

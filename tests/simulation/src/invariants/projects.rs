@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::projects::Project;
-use quorate_api::records::Record;
 use quorate_core::State;
 use quorate_core::ids::{DefinitionId, DeploymentId, TaskId};
 use quorate_core::state::{Service, ServiceStatus, StopCode, Task};
 use quorate_core::table::RowKey;
 use quorate_resources::Resource as _;
+use quorate_services::projects::Project;
+use quorate_services::records::Record;
 use serde_json::{Value, json};
 
 use super::Context;

@@ -21,8 +21,6 @@ pub use application::Application;
 pub use controllers::Scenario;
 pub use fault::{Damage, Fault, FaultKind, OperatorAction, Target};
 pub use schedules::{NO_SNAPSHOTS, SCHEDULES_BEGIN_MS, Schedules, WATCHED_BY_RULE};
-#[doc(hidden)]
-pub use {FaultKind as What, OperatorAction as Order, Scenario as Upkeep};
 
 /// The complete input of a run. Equal plans produce identical runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -41,8 +41,6 @@ use crate::trace::Trace;
 use crate::workload;
 
 pub use panics::listen_for_panics;
-#[doc(hidden)]
-pub use {Failure as Breach, RunOutput as Outcomes};
 
 /// The cluster must serve its first call within this time.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);

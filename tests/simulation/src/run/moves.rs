@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use quorate_api::volumes::rows::Volume;
 use quorate_core::ids::ClusterName;
 use quorate_core::state::TaskStatus;
+use quorate_services::volumes::rows::Volume;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};

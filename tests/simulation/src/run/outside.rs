@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_api::notifications::outgoing::{Outgoing, Rendered};
 use quorate_controllers::certificates::Progress;
 use quorate_controllers::deliveries::Outcome;
 use quorate_controllers::machines::{GroupLimits, ProviderCall};
@@ -14,6 +13,7 @@ use quorate_controllers::{Call, Finished};
 use quorate_proto::monitoring::{Bucket, NodeReply, Series, SeriesRange};
 use quorate_server::controllers::Outside;
 use quorate_server::entropy;
+use quorate_services::notifications::outgoing::{Outgoing, Rendered};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::restoration::first_commands;
-use quorate_api::security::Machine;
 use quorate_core::ids::ClusterName;
 use quorate_core::restoration::Mode;
 use quorate_core::state::{TaskStatus, VolumeBlock};
 use quorate_core::{Millis, State};
 use quorate_raft::{Backup, BootstrapOptions, force_new_cluster};
+use quorate_services::restoration::first_commands;
+use quorate_services::security::Machine;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};

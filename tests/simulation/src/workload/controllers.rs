@@ -211,6 +211,3 @@ pub async fn start_rolls(api: &dyn Api) {
         .await;
     }
 }
-
-#[doc(hidden)]
-pub use create_scenario as create_upkeep;

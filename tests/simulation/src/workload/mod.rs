@@ -24,5 +24,3 @@ pub use read_back::read_back_all;
 pub use request::Kind;
 pub use schedules::create_schedules;
 pub use service_mix::{ServiceKind, ServiceMix};
-#[doc(hidden)]
-pub use {controllers as upkeep, read_back_all as last_look};

@@ -77,6 +77,3 @@ impl fmt::Display for Incarnation {
         write!(f, "{}.{}", self.place, self.number)
     }
 }
-
-#[doc(hidden)]
-pub use Incarnation as Life;

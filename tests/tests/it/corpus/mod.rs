@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::thread;
 
-use quorate_api::Service;
+use quorate_services::Service;
 use quorate_tests::harness::TestCluster;
 use quorate_tests::raw::Request;
 use serde_json::{Value, json};

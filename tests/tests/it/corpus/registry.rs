@@ -1,7 +1,7 @@
 //! The generated cases for every other service in the registry, each in its own protocol.
 
-use quorate_api::Service;
 use quorate_aws::codec::Protocol;
+use quorate_services::Service;
 use quorate_tests::harness::TestCluster;
 use quorate_tests::raw::{Answer, Request};
 use serde_json::{Map, Value};

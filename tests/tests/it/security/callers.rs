@@ -6,13 +6,13 @@ use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{StreamExt as _, stream};
-use quorate_api::keychain::Keychain;
-use quorate_api::security::Settings;
 use quorate_pki::{Authorities, Credential, PrivateKey, Subject};
 use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
 use quorate_proto::agent::{self as wire, from_agent, to_agent};
 use quorate_proto::machine::CertifyRequest;
 use quorate_proto::machine::machines_client::MachinesClient;
+use quorate_services::keychain::Keychain;
+use quorate_services::security::Settings;
 use quorate_tests::ecs::TASK_LIMIT;
 use quorate_tests::harness::eventually;
 use quorate_tests::tls;

@@ -57,12 +57,6 @@ impl Linear {
         }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_lives(seed: u64) -> Self {
-        Self::lifecycles_only(seed)
-    }
-
     /// Creates a check of lifecycles only. Use it when clients update a service's desired count and task definition separately,
     /// because the search then cannot tell which combined value was written.
     #[must_use]

@@ -94,7 +94,7 @@ impl TestArgs {
 }
 
 fn span(text: &str) -> Result<Duration, String> {
-    quorate_api::admin::parse_span(text)
+    quorate_services::admin::parse_span(text)
         .and_then(|span| Duration::try_from(span).ok())
         .filter(|span| *span <= SPAN_MAX)
         .ok_or_else(|| "expected a span of at most 1h, such as 500ms, 30s or 2m".to_owned())

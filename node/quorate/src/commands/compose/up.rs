@@ -230,7 +230,7 @@ pub(super) async fn run(args: &UpArgs, client_args: &ClientArgs) -> Result<()> {
         .iter()
         .filter_map(|it| it.definition.as_object())
     {
-        quorate_api::volumes::policy::check_labels(definition)
+        quorate_services::volumes::policy::check_labels(definition)
             .map_err(|why| invalid(why.message()))?;
     }
     let client = client_args.access.client()?;

@@ -6,10 +6,10 @@ pub(super) mod files;
 pub(super) mod push;
 
 use clap::Subcommand;
-use quorate_api::ecr::names::{is_host, is_repository_name, is_tag};
 use quorate_client::Client;
 use quorate_presentation::bytes;
 use quorate_responses::{admin, ecr};
+use quorate_services::ecr::names::{is_host, is_repository_name, is_tag};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Response};
-use quorate_api::ecr::manifest::{Manifest, OCI_MANIFEST};
 use quorate_blobstore::{Digest, sha256};
 use quorate_client::{Client, DEFAULT_TIMEOUT};
 use quorate_presentation::bytes;
 use quorate_responses::admin;
+use quorate_services::ecr::manifest::{Manifest, OCI_MANIFEST};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};

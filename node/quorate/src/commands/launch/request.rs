@@ -185,7 +185,7 @@ impl LaunchArgs {
         value: &str,
     ) -> Result<String, Failure> {
         let prefix =
-            quorate_api::launch_secrets_prefix(crate::render::short(&self.cluster), service);
+            quorate_services::launch_secrets_prefix(crate::render::short(&self.cluster), service);
         let id = variable_secret(&prefix, name);
         let call = async |operation, input| {
             client

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use quorate_api::volumes::repository::{from_layout, restic_location};
 use quorate_client::Client;
 use quorate_responses::admin::{
     BackupDestinationList, VolumeBackup, VolumeBackupList, VolumeRepository, VolumeRepositoryFiles,
 };
+use quorate_services::volumes::repository::{from_layout, restic_location};
 use serde_json::json;
 
 use super::jobs::{note, progress};

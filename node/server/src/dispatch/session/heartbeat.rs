@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::FusedFuture as _;
-use quorate_api::admin::record_network_check;
-use quorate_api::fleet::hooks;
 use quorate_core::{Command, Millis, State};
 use quorate_proto::agent::{FaultOrders, FaultReport, Heartbeat, MachineHealth, Removals};
+use quorate_services::admin::record_network_check;
+use quorate_services::fleet::hooks;
 
 use super::{EndReason, Session, commit, item};
 use crate::dispatch::{
@@ -48,7 +48,7 @@ impl Session {
         self.record(found);
         let (hook, result) = hooks::exchange(&state, id, heartbeat.hook_report, now);
         self.record(result);
-        let jobs = quorate_api::volumes::steps::exchange(
+        let jobs = quorate_services::volumes::steps::exchange(
             &state,
             &self.dispatcher.keychain,
             id,
@@ -91,7 +91,7 @@ impl Session {
     /// Records the agent's reports of faults. A node without a leader renews no lease, because it would not learn of a stop.
     fn exchange_faults(&mut self, state: &State, reports: &[FaultReport]) -> Option<FaultOrders> {
         let (orders, command) =
-            quorate_api::fis::injections::exchange(state, self.me.instance, reports);
+            quorate_services::fis::injections::exchange(state, self.me.instance, reports);
         self.record(command);
         let has_leader = self
             .dispatcher

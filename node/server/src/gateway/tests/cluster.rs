@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_api::keychain::Keychain;
 use quorate_core::ids::NodeId;
 use quorate_core::{ArnScope, Policy, State};
 use quorate_raft::{Connect, Consensus, ConsensusConfig, EngineKind, Member, start};
+use quorate_services::keychain::Keychain;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;

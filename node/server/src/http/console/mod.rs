@@ -284,14 +284,14 @@ fn prepare(
     let decoded = checked(service, call.operation, call.input.to_string().into())?;
     let at: Option<At> = call
         .at
-        .map(|text| quorate_api::admin::moment(&text, clock::wall()))
+        .map(|text| quorate_services::admin::moment(&text, clock::wall()))
         .transpose()?;
-    let operation = quorate_api::find(call.service, call.operation)?;
+    let operation = quorate_services::find(call.service, call.operation)?;
     let is_slow = at.is_some()
-        || operation.kind() == quorate_api::Kind::Write
+        || operation.kind() == quorate_services::Kind::Write
         || matches!(
             operation.handler,
-            quorate_api::Handler::ExpensiveRead(_) | quorate_api::Handler::Monitoring(_)
+            quorate_services::Handler::ExpensiveRead(_) | quorate_services::Handler::Monitoring(_)
         );
     Ok(Call {
         service,
@@ -300,7 +300,7 @@ fn prepare(
         operation: decoded.operation.to_owned(),
         body: decoded.input,
         request_id: repeatable_id
-            .filter(|_| operation.kind() == quorate_api::Kind::Write)
+            .filter(|_| operation.kind() == quorate_services::Kind::Write)
             .unwrap_or_else(request_id),
         deadline: Instant::now() + if is_slow { CALL_TIME } else { READ_TIME },
     })

@@ -7,15 +7,15 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::StatusCode;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::request::Parts;
-use quorate_api::admin::console::Token;
-use quorate_api::identity::provider::{Provider, SignIn};
-use quorate_api::records::Record;
-use quorate_api::sts::token::UnverifiedToken;
-use quorate_api::sts::{Session, web_identity};
 use quorate_aws::exception::Exception;
 use quorate_console::{Params, ROOT};
 use quorate_core::Millis;
 use quorate_responses::admin;
+use quorate_services::admin::console::Token;
+use quorate_services::identity::provider::{Provider, SignIn};
+use quorate_services::records::Record;
+use quorate_services::sts::token::UnverifiedToken;
+use quorate_services::sts::{Session, web_identity};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
@@ -372,7 +372,7 @@ impl Console {
         Ok(response::with_body(
             StatusCode::OK,
             "application/json",
-            quorate_api::json_body(&login),
+            quorate_services::json_body(&login),
         ))
     }
 }

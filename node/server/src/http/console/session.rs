@@ -3,9 +3,9 @@
 use http::StatusCode;
 use http::header::{COOKIE, HeaderValue, SET_COOKIE};
 use http::request::Parts;
-use quorate_api::admin::console::{Purpose, Token};
 use quorate_console::{ApiCall, ApiError, Params, ROOT, sign_in_page_with};
 use quorate_resources::CONSOLE_COOKIE_PREFIX;
+use quorate_services::admin::console::{Purpose, Token};
 use serde_json::json;
 
 use super::response::{self, Response, redirect};

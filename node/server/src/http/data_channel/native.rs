@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use quorate_api::ecs::execute::Grant;
 use quorate_proto::monitoring::session_frame::Body;
 use quorate_proto::monitoring::{Empty, TerminalSize};
+use quorate_services::ecs::execute::Grant;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 

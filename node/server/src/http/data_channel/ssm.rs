@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures::StreamExt as _;
-use quorate_api::ecs::execute::Grant;
 use quorate_proto::monitoring::TerminalSize;
 use quorate_proto::monitoring::session_frame::Body;
+use quorate_services::ecs::execute::Grant;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep_until};

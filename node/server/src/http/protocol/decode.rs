@@ -7,12 +7,12 @@ use flate2::read::GzDecoder;
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
-use quorate_api::{Service, find};
 use quorate_aws::codec::query::Form;
 use quorate_aws::codec::{Protocol, cbor, rest_json, rest_xml, size};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::model;
 use quorate_aws::sigv4::single;
+use quorate_services::{Service, find};
 
 use super::{FORM, TARGET, WireFormat};
 use crate::http::body::BODY;

@@ -127,8 +127,8 @@ async fn operations_are_the_models() {
 #[tokio::test]
 async fn every_operation_that_is_not_offered_says_so_by_name() {
     let server = Server::start().await;
-    let offered = |name: &str| quorate_api::find("ecs", name).is_ok();
-    for operation in quorate_api::ecs::model::operations().filter(|name| !offered(name)) {
+    let offered = |name: &str| quorate_services::find("ecs", name).is_ok();
+    for operation in quorate_services::ecs::model::operations().filter(|name| !offered(name)) {
         let reply = server.send(&signed(call(operation, "{}"))).await;
         assert_eq!(
             (reply.status, reply.exception().as_str()),

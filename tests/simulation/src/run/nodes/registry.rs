@@ -87,7 +87,7 @@ impl Node {
         let options = BootstrapOptions {
             state,
             replaces: "saved",
-            commands: quorate_api::restoration::first_commands(
+            commands: quorate_services::restoration::first_commands(
                 state,
                 quorate_core::restoration::Mode::Active,
                 config.clock.wall(),

@@ -28,8 +28,6 @@ use tower::util::BoxCloneSyncService;
 use super::{Incarnation, Place};
 use crate::trace::Trace;
 
-#[doc(hidden)]
-pub use NetworkConditions as Weather;
 pub use clients::Reached;
 
 /// A transport to one address, in the form that the product's gRPC clients accept.
