@@ -91,7 +91,7 @@ impl Applier<'_> {
                 .eq([Some(0)])
             && service.spec.scheduling == crate::documents::Scheduling::Replica
             && service.primary().map(|it| it.id) == task.service.as_ref().map(|it| it.deployment)
-            && (within_s == u32::MAX && state.profile_of(task).is_some()
+            && (state.is_migrated() && state.may_complete(&task.definition)
                 || state
                     .instance(&task.instance)
                     .is_some_and(|it| it.is_reporting() && it.connection_changed_at <= since))

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{State, Task};
 use crate::documents::{Controller, Scheduling};
-use crate::ids::TaskId;
+use crate::ids::{DefinitionId, TaskId};
 
 /// The restarts of one deployment's replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +93,17 @@ impl std::fmt::Display for FinalExit {
 }
 
 impl State {
+    /// Whether the definition is a project's work, which its restart policy ends at exit code 0.
+    #[must_use]
+    pub fn may_complete(&self, definition: &DefinitionId) -> bool {
+        self.definition(definition).is_some_and(|it| {
+            let features = it.features();
+            let first = features.containers.first();
+            features.profile.is_some()
+                && first.is_some_and(|it| it.extensions.completes_within == u32::MAX)
+        })
+    }
+
     /// How often the replica of a service's task is restarted after a failure. `None` means without limit.
     pub(crate) fn restart_limit(&self, task: &Task) -> Option<u32> {
         let limit = self.profile_of(task)?.restarts_max?;

@@ -16,7 +16,8 @@ A quota limits how many resources of one kind the control plane stores. A call t
 Concurrent calls can exceed a quota by a few resources. Lowering a quota removes nothing.
 
 Once there are several ECS clusters, a cluster can [own](iam.md#owners) another resource of a kind only while it owns fewer than are free.
-One cluster can therefore use half of such a quota. That includes services, tasks that are run directly, and the size of images and volume backups.
+One cluster can therefore use half of such a quota. That includes services, tasks, and the size of images and volume backups.
+A service can start tasks beyond its cluster's share, but those tasks do not count against other clusters.
 A layer that several clusters use counts for the cluster that stored it first. The rule does not limit what an administrator creates without an owner.
 
 Limits within a single resource, such as the number of rules of a listener, are fixed. The page of each feature lists those limits.

@@ -25,7 +25,7 @@ const REACTION: Duration = Duration::from_secs(4);
 const MEASURED_AT_ONCE: usize = 8;
 /// The pause between measurements while the disk is nearly full, if the last measurement found nothing to do.
 const MEASURE_AGAIN: Duration = Duration::from_secs(10);
-/// The time for an evicted task's files to be deleted. Until then, the full disk is no reason to kill another task.
+/// The longest wait for a killed task's files to be deleted. Meanwhile, the full disk is no reason to kill another task.
 const SETTLE: Duration = Duration::from_secs(30);
 const GIB: u64 = 1 << 30;
 /// A tenth of a large disk is more than the machine needs.
@@ -100,24 +100,28 @@ struct Storage {
     has_ended: bool,
 }
 
-/// The tasks to evict, each with the reason. On a nearly full disk, an ended task goes before a running task, and a running task
-/// goes only if `may_kill`. A task with little storage is not the cause, and stays. On any other disk, only a task that is itself
-/// about to fill the disk goes.
+/// The tasks to evict, each with the reason. A task with little storage is not the cause of a full disk, and stays.
+///
+/// On a nearly full disk, an ended task goes before a running task, and a running task goes only if `may_kill`. A task that is
+/// itself about to fill the disk always goes.
 fn victims(
     disk: Disk,
     tasks: &BTreeMap<TaskId, Storage>,
     may_kill: bool,
 ) -> BTreeMap<TaskId, String> {
     let mut victims = BTreeMap::new();
-    let large = tasks.iter().filter(|(_, task)| {
-        task.bytes_on_disk >= disk.kept_free_bytes() / 2
-            && (task.has_ended || may_kill)
-            && (disk.is_critical() || disk.is_filled_soon(task.bytes_per_s))
-    });
-    if let Some((id, task)) = large.max_by_key(|(_, task)| (task.has_ended, task.bytes_on_disk)) {
+    let large = tasks
+        .iter()
+        .filter(|(_, task)| task.bytes_on_disk >= disk.kept_free_bytes() / 2);
+    let largest = large
+        .clone()
+        .filter(|(_, task)| disk.is_critical() && (task.has_ended || may_kill))
+        .max_by_key(|(_, task)| (task.has_ended, task.bytes_on_disk));
+    let fast = large.filter(|(_, task)| disk.is_filled_soon(task.bytes_per_s));
+    for (id, task) in fast.chain(largest) {
         let (free_mib, written_mib) = (disk.free_bytes >> 20, task.bytes_on_disk >> 20);
         let why = format!(
-            "The machine's disk had only {free_mib} MiB free, and this task had written the most, {written_mib} MiB. Write lasting data to a volume."
+            "The machine's disk had only {free_mib} MiB free, and this task had written {written_mib} MiB. Write lasting data to a volume."
         );
         victims.insert(*id, why);
     }
@@ -139,16 +143,46 @@ fn ends_with_task(volume: &str, task: TaskId) -> bool {
     is_anonymous || volume.starts_with(&format!("quorate-{task}-"))
 }
 
+/// What one measurement of the tasks leaves for the next.
+#[derive(Default)]
+struct History {
+    sizes: BTreeMap<TaskId, Sample>,
+    /// The killed tasks whose files still exist, each with the time of its kill.
+    killed: BTreeMap<TaskId, Instant>,
+}
+
+impl History {
+    /// Records a task's size, and returns how fast it grows. A task that is measured for the first time has grown since its creation.
+    fn growth_per_s(&mut self, task: TaskId, bytes: u64, containers: &[ContainerSummary]) -> u64 {
+        let size = Sample::of(bytes);
+        if let Some(earlier) = self.sizes.insert(task, size) {
+            return size.bytes_per_s_since(earlier);
+        }
+        let created_s = containers
+            .iter()
+            .filter_map(|it| it.created)
+            .max()
+            .unwrap_or(0);
+        bytes
+            / jiff::Timestamp::now()
+                .as_second()
+                .abs_diff(created_s)
+                .max(1)
+    }
+}
+
 impl Docker {
     pub(super) async fn relieve_disk(&self) -> ! {
         // The least usage since the last measurement, so that a deletion does not hide later growth.
         let mut lowest_bytes = 0;
         let mut idle_until = Instant::now();
-        let mut spares_until = Instant::now();
         let mut last_look = Sample::of(u64::MAX);
-        let mut sizes = BTreeMap::new();
+        let mut history = History::default();
         loop {
             sleep(CHECK_EVERY).await;
+            if let Err(error) = Box::pin(self.remove_killed(&mut history)).await {
+                warn!(%error, "cannot delete the files of an evicted task; will retry");
+            }
             let Some(disk) = self.fullest_disk() else {
                 continue;
             };
@@ -169,16 +203,14 @@ impl Docker {
                 continue;
             }
             lowest_bytes = disk.used_bytes;
-            let may_kill = Instant::now() >= spares_until;
             let label = if disk.is_critical() || is_filled_soon {
                 labels::CONTAINER
             } else {
                 labels::STORAGE_GIB
             };
-            match Box::pin(self.evict_for_disk(disk, label, may_kill, &mut sizes)).await {
-                Ok(true) => spares_until = Instant::now() + SETTLE,
-                // A killed task is removed as soon as it has ended.
-                Ok(false) if !may_kill => {}
+            match Box::pin(self.evict_for_disk(disk, label, &mut history)).await {
+                Ok(true) => {}
+                Ok(false) if !history.killed.is_empty() => {}
                 Ok(false) => idle_until = Instant::now() + MEASURE_AGAIN,
                 Err(error) => {
                     warn!(%error, "cannot limit the storage of tasks; will retry");
@@ -196,14 +228,44 @@ impl Docker {
             .min_by_key(|disk| disk.free_bytes)
     }
 
-    /// Measures the tasks that have `label`, kills running victims, and removes the files of ended victims. `sizes` has the last
-    /// measurement. Returns whether there was a victim.
+    /// Deletes the files of the killed tasks that have ended, because their replacements need the space.
+    async fn remove_killed(&self, history: &mut History) -> Result<(), RuntimeError> {
+        history.killed.retain(|_, at| at.elapsed() < SETTLE);
+        let ended = Vec::from_iter(
+            history
+                .killed
+                .keys()
+                .copied()
+                .filter(|it| self.evictions.has_ended(*it)),
+        );
+        for task in ended {
+            let mut tasks = self.containers_by_task(labels::CONTAINER).await?;
+            self.remove_files(task, &tasks.remove(&task).unwrap_or_default())
+                .await?;
+            history.killed.remove(&task);
+        }
+        Ok(())
+    }
+
+    async fn remove_files(
+        &self,
+        task: TaskId,
+        containers: &[ContainerSummary],
+    ) -> Result<(), RuntimeError> {
+        for container in containers {
+            self.remove(container.id.as_deref().unwrap_or_default())
+                .await?;
+        }
+        self.remove_volumes(task).await
+    }
+
+    /// Measures the tasks that have `label`, kills running victims, and removes the files of ended victims. Returns whether there
+    /// was a victim.
     async fn evict_for_disk(
         &self,
         disk: Disk,
         label: &str,
-        may_kill: bool,
-        sizes: &mut BTreeMap<TaskId, Sample>,
+        history: &mut History,
     ) -> Result<bool, RuntimeError> {
         let tasks = self.containers_by_task(label).await?;
         let mut measuring = Vec::new();
@@ -216,27 +278,23 @@ impl Docker {
         }
         let measured = stream::iter(measuring).buffer_unordered(MEASURED_AT_ONCE);
         let mut storages: BTreeMap<_, _> = measured.collect().await;
-        let earlier = std::mem::take(sizes);
+        history.sizes.retain(|id, _| storages.contains_key(id));
         for (id, storage) in &mut storages {
-            let size = Sample::of(storage.bytes_on_disk);
-            storage.bytes_per_s = earlier.get(id).map_or(0, |it| size.bytes_per_s_since(*it));
-            sizes.insert(*id, size);
+            storage.bytes_per_s = history.growth_per_s(*id, storage.bytes_on_disk, &tasks[id]);
         }
         // Measuring takes time, in which space may have become free.
         let Some(disk) = self.fullest_disk().filter(|now| now.device == disk.device) else {
             return Ok(false);
         };
-        let victims = victims(disk, &storages, may_kill);
+        let victims = victims(disk, &storages, history.killed.is_empty());
         for (task, why) in &victims {
-            if !storages[task].has_ended {
+            if storages[task].has_ended {
+                self.remove_files(*task, &tasks[task]).await?;
+                history.killed.remove(task);
+            } else {
                 self.evict(*task, &tasks[task], why).await?;
-                continue;
+                history.killed.entry(*task).or_insert_with(Instant::now);
             }
-            for container in &tasks[task] {
-                self.remove(container.id.as_deref().unwrap_or_default())
-                    .await?;
-            }
-            self.remove_volumes(*task).await?;
         }
         Ok(!victims.is_empty())
     }
@@ -335,7 +393,7 @@ mod tests {
                 has_ended: false,
             };
             let task = TaskId::parse(&"0".repeat(32)).unwrap();
-            !victims(disk, &[(task, storage)].into(), true).is_empty()
+            !victims(disk, &[(task, storage)].into(), false).is_empty()
         };
         assert!(is_evicted(1500, 500));
         assert!(!is_evicted(1500, 100));

@@ -142,8 +142,11 @@ fn protected_until(service_view: &ServiceView<'_>) -> Option<Millis> {
 fn is_wanted(service_view: &ServiceView<'_>) -> bool {
     let spec = &service_view.service.spec;
     let has_room = spec.running_max() > service_view.members.len() as u64;
-    let mut members = service_view.members.iter();
-    let is_movable = !members.any(|it| service_view.state.is_irreplaceable(it.task));
+    // A move would begin such work again.
+    let state = service_view.state;
+    let mut tasks = service_view.members.iter().map(|it| it.task);
+    let is_movable =
+        !tasks.any(|it| state.may_complete(&it.definition) || state.is_irreplaceable(it));
     is_movable
         && spec.rebalances
         && spec.can_rebalance()

@@ -258,9 +258,16 @@ impl Pass<'_> {
             && found.deployments.len() == 1
             && mounts::sticky_volumes(&service.definition)
                 .any(|it| self.project.work.refilled.contains(&it.0));
-        if is_forced || is_stale || found.primary().is_some_and(state::Deployment::has_given_up) {
+        let has_failed = found
+            .primary()
+            .is_some_and(|it| it.rollout == state::Rollout::Failed);
+        let ended = found.primary().map_or(0, |it| it.restarts.ended);
+        if is_forced || is_stale || has_failed {
             details.push("the tasks are replaced".to_owned());
             body["forceNewDeployment"] = true.into();
+        } else if ended > 0 && body["taskDefinition"].is_null() {
+            details.push(format!("replicas that have ended start again: {ended}"));
+            self.revive_replicas(found, ended, &mut body)?;
         }
         self.note_other_routes(found);
         self.keep_reachable(found, &body)?;
@@ -271,6 +278,17 @@ impl Pass<'_> {
         body["service"] = json!(service.family);
         body["placementConstraints"] = self.pin_to_instance(service, found)?;
         *self.list("update", "service", &service.family) = details;
+        Ok(self.steps.write("ecs:UpdateService", body)?)
+    }
+
+    /// Removes the replicas that have ended, and makes `update` add new replicas. The scheduler sees only both writes together, so
+    /// the other replicas keep their tasks.
+    fn revive_replicas(&mut self, found: &state::Service, ended: u64, update: &mut Value) -> Flow {
+        let count = found.spec.desired_count;
+        if update["desiredCount"].is_null() {
+            update["desiredCount"] = count.into();
+        }
+        let body = json!({"cluster": found.key.cluster, "service": found.key.name, "desiredCount": count.saturating_sub(ended)});
         Ok(self.steps.write("ecs:UpdateService", body)?)
     }
 
@@ -391,6 +409,10 @@ impl Pass<'_> {
             .iter()
             .all(|it| it.replicas.map(u64::from) != Some(now))
             && !earlier.is_empty()
+            && !(now < of_file
+                && found
+                    .primary()
+                    .is_some_and(|it| self.steps.state.may_complete(&it.definition)))
         {
             self.drift.push(format!(
                 "{name} was scaled to {now} outside the file. It returns to the file's number."

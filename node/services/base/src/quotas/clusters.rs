@@ -90,6 +90,28 @@ fn check_rows(state: &State, transaction: &Transaction) -> Result<(), Exception>
         })
 }
 
+/// Rejects further tasks outside a service. Services start tasks whatever the quota is, so another cluster's tasks count only up to
+/// that cluster's share.
+pub(super) fn check_tasks(
+    state: &State,
+    cluster: &ClusterName,
+    count: usize,
+) -> Result<(), Exception> {
+    const KIND: &str = "ecs:task";
+    let half = limit(state, KIND) / 2;
+    if used(state, KIND) + count <= half {
+        return Ok(());
+    }
+    let held = state.tasks_in(cluster).count();
+    let others = state.clusters().filter(|it| it.name != *cluster);
+    let used = held
+        + others
+            .map(|it| state.tasks_in(&it.name).take(half).count())
+            .sum::<usize>();
+    super::check_count(state, KIND, used + count)?;
+    check_share_of(state, cluster, KIND, used, || held)
+}
+
 /// Where there are several clusters, one gets another resource of a kind only while it has fewer than are free.
 pub(crate) fn check_count_share(
     state: &State,
@@ -97,7 +119,17 @@ pub(crate) fn check_count_share(
     kind: &str,
     held: impl FnOnce() -> usize,
 ) -> Result<(), Exception> {
-    let (used, quota) = (used(state, kind), limit(state, kind));
+    check_share_of(state, owner, kind, used(state, kind), held)
+}
+
+fn check_share_of(
+    state: &State,
+    owner: &ClusterName,
+    kind: &str,
+    used: usize,
+    held: impl FnOnce() -> usize,
+) -> Result<(), Exception> {
+    let quota = limit(state, kind);
     let free = quota.saturating_sub(used);
     if used < free || state.clusters().nth(1).is_none() {
         return Ok(());

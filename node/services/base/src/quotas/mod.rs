@@ -180,12 +180,7 @@ pub fn check(state: &State, intent: &Intent) -> Result<(), Exception> {
     let desire = |count| check_desired(state, count);
     let command = match intent {
         Intent::Change(command) | Intent::ChangeSome { command, .. } => command,
-        Intent::Run { ask, .. } => {
-            add("ecs:task", ask.count)?;
-            return check_count_share(state, &ask.cluster, "ecs:task", || {
-                state.tasks_in(&ask.cluster).count()
-            });
-        }
+        Intent::Run { ask, .. } => return clusters::check_tasks(state, &ask.cluster, ask.count),
         Intent::HandOver(_) | Intent::Already(_) => return Ok(()),
     };
     match command {

@@ -283,3 +283,47 @@ fn a_volume_that_left_the_file_is_not_deleted_with_the_project() {
         [("shop_new", true), ("shop_old", false)]
     );
 }
+
+#[test]
+fn up_starts_an_ended_replica_and_keeps_the_others() {
+    let mut site = Site::new();
+    let once = service(
+        "work",
+        &json!({"dockerLabels": {"quorate.profile": r#"{"restartsMax":0}"#}}),
+    );
+    let submission = up(
+        "a",
+        &[with(
+            with(once, "replicas", 2.into()),
+            "setsReplicas",
+            true.into(),
+        )],
+    );
+    site.apply(&submission);
+    let live = |site: &Site| {
+        BTreeSet::from_iter(
+            site.api
+                .state
+                .live_tasks_on(&InstanceId::from_u128(1))
+                .map(|it| it.id),
+        )
+    };
+    let before = live(&site);
+    let mut exit = observed(site.api.state.task(before.first().unwrap()).unwrap(), false);
+    exit.status = TaskStatus::Stopped;
+    exit.stop_code = Some(StopCode::EssentialContainerExited);
+    let instance = InstanceId::from_u128(1);
+    site.api
+        .apply(Command::Observe {
+            instance,
+            session: session(1),
+            tasks: vec![exit],
+        })
+        .unwrap();
+    (0..3).for_each(|_| site.round());
+    assert_eq!(live(&site).len(), 1);
+
+    site.apply(&submission);
+    assert_eq!(live(&site).len(), 2);
+    assert!(live(&site).contains(before.last().unwrap()));
+}
