@@ -133,18 +133,19 @@ impl Applier<'_> {
         if has_completed || is_surplus {
             return;
         }
+        let essential = task.containers.iter().filter(|it| it.essential);
+        let exit = FinalExit {
+            task: task.id,
+            code: essential.filter_map(|it| it.exit_code).max(),
+        };
         if !uses_restart && (!was_last || self.was_stopped_on_request(task)) {
             restarts.await_next_task(count);
         } else if count < limit && !was_last {
             restarts.await_next_task(count + 1);
         } else if let Some(original) = replaced.first() {
-            restarts.keep_as_last(original.id);
+            restarts.keep_as_last(original.id, exit);
         } else {
-            let essential = task.containers.iter().filter(|it| it.essential);
-            restarts.end_replica(FinalExit {
-                task: task.id,
-                code: essential.filter_map(|it| it.exit_code).max(),
-            });
+            restarts.end_replica(exit);
         }
     }
 

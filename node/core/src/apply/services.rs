@@ -267,7 +267,7 @@ impl Applier<'_> {
         }
         let removed = found.saturating_sub(service.spec.desired_count);
         for one in &mut service.deployments {
-            one.restarts.remove_replicas(removed);
+            one.restarts.note_update(removed);
         }
         task_sets::mark_rescaled_sets(&mut service, found, self.now);
         service.updates += 1;

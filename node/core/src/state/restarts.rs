@@ -19,7 +19,7 @@ pub struct Restarts {
     last_tasks: BTreeSet<TaskId>,
     /// How many replicas get no further task.
     pub ended: u64,
-    /// The exit that has ended the last of those replicas.
+    /// The last exit that has used up a replica's restarts.
     pub final_exit: Option<FinalExit>,
 }
 
@@ -36,8 +36,9 @@ impl Restarts {
         self.last_tasks.contains(&task)
     }
 
-    pub(crate) fn keep_as_last(&mut self, task: TaskId) {
+    pub(crate) fn keep_as_last(&mut self, task: TaskId, exit: FinalExit) {
         self.last_tasks.insert(task);
+        self.final_exit = Some(exit);
     }
 
     /// Forgets a task that has ended, and returns how often its replica had been restarted.
@@ -52,8 +53,10 @@ impl Restarts {
         }
     }
 
-    /// Follows a lower desired count. The replicas that have ended go first.
-    pub(crate) fn remove_replicas(&mut self, count: u64) {
+    /// Follows an update of the service, which removes `count` replicas. The replicas that have ended go first. The others may be
+    /// replaced again.
+    pub(crate) fn note_update(&mut self, count: u64) {
+        self.last_tasks.clear();
         let others = count.saturating_sub(self.ended);
         self.waiting
             .truncate(self.waiting.len().saturating_sub(others as usize));

@@ -97,10 +97,10 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Whether tasks stay missing until the next deployment, because this deployment has failed or a replica has ended.
+    /// Whether the deployment has failed, or one of its replicas has used up its restarts.
     #[must_use]
     pub fn has_given_up(&self) -> bool {
-        self.rollout == Rollout::Failed || self.restarts.ended > 0
+        self.rollout == Rollout::Failed || self.restarts.final_exit.is_some()
     }
 }
 

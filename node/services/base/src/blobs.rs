@@ -74,7 +74,7 @@ pub fn quota_exceeded(state: &State) -> Exception {
     Exception::new(quorate_aws::exception::Kind::LimitExceeded, text)
 }
 
-/// Rejects a new blob of `bytes` that would give a cluster more than is still free, if other clusters exist.
+/// Rejects a new blob of `bytes` that would give a cluster more than then remains free, if other clusters exist.
 pub fn check_share(
     state: &State,
     owner: Option<&ClusterName>,
@@ -88,7 +88,7 @@ pub fn check_share(
     })?;
     let held = state.table().blob_bytes_of(owner);
     let free = room_bytes(state);
-    if held + bytes <= free {
+    if held + bytes <= free.saturating_sub(bytes) {
         return Ok(());
     }
     let text = format!(

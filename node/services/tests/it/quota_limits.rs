@@ -152,7 +152,7 @@ fn a_team_cannot_fill_the_blob_store_or_the_quota_of_tasks() {
     api.ok("CreateCluster", json!({"clusterName": "other"}));
     api.own_ok("SetQuota", json!({"name": "quorate:blob-mib", "value": 1}));
     api.own_ok("SetQuota", json!({"name": "ecs:task", "value": 4}));
-    for (team, images) in [("other", 4), ("default", 2)] {
+    for (team, images) in [("other", 3), ("default", 2)] {
         api.sign_in_as(team, "cluster", Some(team));
         let repository = format!("{team}/web");
         api.call_service(

@@ -89,7 +89,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "quorate-api",
+        "quorate-services-tests",
         &[
             "quorate-services",
             "quorate-aws",
@@ -124,7 +124,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         "quorate-server",
         &[
             "quorate-files",
-            "quorate-api",
+            "quorate-services",
             "quorate-aws",
             "quorate-blobstore",
             "quorate-bugs",
@@ -145,7 +145,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         "quorate",
         &[
             "quorate-files",
-            "quorate-api",
+            "quorate-services",
             "quorate-blobstore",
             "quorate-compose",
             "quorate-pki",
@@ -174,7 +174,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         "quorate-tests",
         &[
             "quorate-proto",
-            "quorate-api",
+            "quorate-services",
             "quorate-aws",
             "quorate-core",
             "quorate-server",
@@ -192,7 +192,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     (
         "quorate-simulation",
         &[
-            "quorate-api",
+            "quorate-services",
             "quorate-blobstore",
             "quorate-controllers",
             "quorate-resources",
@@ -243,10 +243,6 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
     ("founding", &["gateway"]),
     ("error", &["config", "joining", "listeners"]),
     ("own_address", &["config", "listeners"]),
-    (
-        "released",
-        &["services", "executor", "controllers", "planner", "http"],
-    ),
     ("backups", &[]),
     ("disaster", &["config"]),
     (

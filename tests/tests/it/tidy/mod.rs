@@ -268,7 +268,7 @@ fn output(command: &mut Command) -> String {
 
 /// The crates of the services count as one here. Cargo keeps them free of cycles.
 fn layer(name: &str) -> &str {
-    if name.starts_with("quorate-services") {
+    if name.starts_with("quorate-services") && name != "quorate-services-tests" {
         "quorate-services"
     } else {
         name

@@ -252,7 +252,8 @@ impl<'a> ServiceView<'a> {
     /// The lead deployment, if tasks are missing that it will not start.
     pub(super) fn given_up(&self) -> Option<&'a Deployment> {
         self.lead.filter(|lead| {
-            lead.restarts.ended > 0 || lead.rollout == Rollout::Failed && self.lacks_tasks()
+            lead.restarts.final_exit.is_some()
+                || lead.rollout == Rollout::Failed && self.lacks_tasks()
         })
     }
 
@@ -325,7 +326,10 @@ impl<'a> ServiceView<'a> {
 
     /// Whether the service has all its replicas, and nothing is left to do.
     pub(super) fn is_steady(&self) -> bool {
-        self.is_settled() && self.lead.is_none_or(|lead| lead.restarts.ended == 0)
+        self.is_settled()
+            && self
+                .lead
+                .is_none_or(|lead| lead.restarts.final_exit.is_none())
     }
 
     /// Whether there are exactly the desired number of tasks, and all are staying and healthy.

@@ -150,8 +150,8 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
         }
     };
     let primary = service.primary();
-    if primary.is_some_and(|one| one.restarts.ended > 0) {
-        notes.push("A replica has ended, and its restart policy allows no further start.");
+    if primary.is_some_and(|one| one.restarts.final_exit.is_some()) {
+        notes.push("A replica has failed, and its restart policy allows no further start.");
     } else if primary.is_some_and(|one| one.has_given_up()) {
         notes.push("The service's deployment has failed and starts no more tasks.");
     }

@@ -261,13 +261,15 @@ impl Pass<'_> {
         let has_failed = found
             .primary()
             .is_some_and(|it| it.rollout == state::Rollout::Failed);
-        let ended = found.primary().map_or(0, |it| it.restarts.ended);
+        let given_up = found.primary().filter(|it| it.has_given_up());
         if is_forced || is_stale || has_failed {
             details.push("the tasks are replaced".to_owned());
             body["forceNewDeployment"] = true.into();
-        } else if ended > 0 && body["taskDefinition"].is_null() {
-            details.push(format!("replicas that have ended start again: {ended}"));
-            self.revive_replicas(found, ended, &mut body)?;
+        } else if let Some(deployment) = given_up
+            && body["taskDefinition"].is_null()
+        {
+            details.push("the replicas that have failed start again".to_owned());
+            self.revive_replicas(found, deployment.restarts.ended, &mut body)?;
         }
         self.note_other_routes(found);
         self.keep_reachable(found, &body)?;
