@@ -103,7 +103,10 @@ pub fn check_share(
     ))
 }
 
-/// Records a blob that was just stored. A new blob counts for `owner`. The same changes must add a row that refers to the returned key.
+/// Adds the row of a blob that was just stored to `changes`, and returns the row's key. The caller must also add a row that refers to
+/// that key, or the blob is garbage-collected.
+///
+/// If the blob is new, its size is charged to the cluster `owner`, whose share [`check_share`] limits.
 pub fn record(
     state: &State,
     owner: Option<&ClusterName>,
