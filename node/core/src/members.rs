@@ -31,8 +31,8 @@ pub struct Members {
 /// The leader's next step towards the membership that the records describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Transfer leadership first, because a leader does not remove itself.
-    HandOver,
+    /// Transfer leadership to this voter first, because a leader does not remove itself.
+    HandOver(NodeId),
     /// Make exactly these nodes the voters. Former voters leave the membership entirely.
     Vote(BTreeSet<NodeId>),
     /// Remove these learners.
@@ -46,16 +46,8 @@ pub enum Step {
 /// The next step, or `None` if the membership already matches the records.
 #[must_use]
 pub fn next(state: &State, members: &Members) -> Option<Step> {
-    let mut wanted = voters(state, members);
-    if wanted != members.voters {
-        if !wanted.contains(&members.leader) {
-            if members.voters.len() > 1 {
-                return Some(Step::HandOver);
-            }
-            // There is no node to transfer leadership to yet.
-            wanted.insert(members.leader);
-        }
-        return Some(Step::Vote(wanted));
+    if let Some(step) = step_towards(voters(state, members), members) {
+        return Some(step);
     }
     let gone = members.learners.iter().copied();
     let gone: BTreeSet<NodeId> = gone.filter(|node| is_removed(state, *node)).collect();
@@ -77,6 +69,26 @@ pub fn next(state: &State, members: &Members) -> Option<Step> {
     };
     let retiring = replaced.find(is_left_over).map(Step::Retire);
     retiring.or_else(|| state.nodes().find(is_new).map(|new| Step::Learn(new.node)))
+}
+
+/// The next step towards the `wanted` voters. A leader that must leave waits until one of them has caught up.
+fn step_towards(mut wanted: BTreeSet<NodeId>, members: &Members) -> Option<Step> {
+    if wanted == members.voters {
+        return None;
+    }
+    if wanted.contains(&members.leader) {
+        return Some(Step::Vote(wanted));
+    }
+    let successors = &wanted & &members.caught_up;
+    if let Some(voter) = successors.intersection(&members.voters).next() {
+        return Some(Step::HandOver(*voter));
+    }
+    if successors.is_empty() {
+        return None;
+    }
+    // Only a voter can lead, so the successors vote beside the leader first.
+    wanted.insert(members.leader);
+    Some(Step::Vote(wanted))
 }
 
 /// Whether `node` still votes, although it is being removed or replaced.
@@ -353,7 +365,7 @@ mod tests {
         let mut now = members(&[1, 2, 3], &[4]);
         assert_eq!(next(&state, &now), Some(Step::Vote(set(&[1, 3, 4]))));
         now.leader = NodeId(2);
-        assert_eq!(next(&state, &now), Some(Step::HandOver));
+        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(1))));
         now.caught_up.remove(&NodeId(4));
         assert_eq!(next(&state, &now), None, "the old one votes until then");
         let done = members(&[1, 3, 4], &[]);
@@ -378,6 +390,19 @@ mod tests {
     }
 
     #[test]
+    fn leadership_goes_only_to_a_node_that_stays() {
+        let state = state([replacing(4, 1), replacing(5, 2)]);
+        let mut now = members(&[1, 2, 3], &[4, 5]);
+        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(3))));
+        now.caught_up.remove(&NodeId(3));
+        assert_eq!(next(&state, &now), Some(Step::Vote(set(&[1, 3, 4, 5]))));
+        (now.voters, now.learners) = (set(&[1, 3, 4, 5]), set(&[]));
+        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(4))));
+        now.caught_up = set(&[1]);
+        assert_eq!(next(&state, &now), None);
+    }
+
+    #[test]
     fn a_learner_is_replaced_too() {
         let state = state([record(4), replacing(5, 4)]);
         let now = members(&[1, 2, 3], &[4, 5]);
@@ -390,7 +415,7 @@ mod tests {
         let both = Step::Vote(set(&[1, 2]));
         assert_eq!(next(&state, &members(&[1], &[2])), Some(both));
         let mut now = members(&[1, 2], &[]);
-        assert_eq!(next(&state, &now), Some(Step::HandOver));
+        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(2))));
         now.leader = NodeId(2);
         assert_eq!(next(&state, &now), Some(Step::Vote(set(&[2]))));
         now.voters = set(&[2]);

@@ -225,8 +225,8 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
     tracing::info!(?step, "changing the membership");
     let ids = |nodes: BTreeSet<NodeId>| nodes.into_iter().map(|node| node.0).collect();
     match step {
-        Step::HandOver => {
-            shared.hand_over(None).await;
+        Step::HandOver(successor) => {
+            shared.hand_over(Some(successor)).await;
             Ok(())
         }
         Step::Vote(voters) => shared.change_voters(&stored, ids(voters)).await,
