@@ -168,7 +168,8 @@ impl Pass<'_> {
         for (service, port) in published {
             self.commit_if_full()?;
             let name = group_name(service, port);
-            let group = if let Some(found) = groups.iter().find(|it| it.target_group_name == name) {
+            let found = groups.iter().find(|it| it.target_group_name == name);
+            let group = if let Some(found) = found {
                 found.target_group_arn.clone()
             } else {
                 let body = json!({
@@ -181,11 +182,7 @@ impl Pass<'_> {
                     "/TargetGroups/0/TargetGroupArn",
                 )?
             };
-            let is_reconfigured = self.configure_port_group(
-                service,
-                &group,
-                !own.iter().any(|it| overlaps(it, port)),
-            )?;
+            let is_reconfigured = self.configure_port_group(service, &group, found.is_none())?;
             let is_served = |it: &Listener| {
                 it.bind_address == port.address
                     && forwarded(&it.default_actions)
