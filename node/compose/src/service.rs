@@ -383,7 +383,8 @@ impl Reader {
         (self.extensions.docker_dns, self.extensions.optional_ports) =
             (true, !service.ports.is_empty());
         // A server may bind to its own name, and cannot bind to the stable address. Inside the task, its names therefore resolve to the task.
-        if service.is_single() && container["dockerLabels"][stateful::LABEL] != "true" {
+        // The node removes these names if the service has several replicas, so that the definition does not depend on their number.
+        if service.replicas.is_some() && container["dockerLabels"][stateful::LABEL] != "true" {
             self.extensions.own_names =
                 BTreeSet::from_iter(service.networks.values().flatten().cloned())
                     .into_iter()

@@ -191,6 +191,10 @@ def hold_a_connection(side):
         until("the new container", lambda: side.record("db")["starts"] == 1, 30)
 
 
+def scale(count):
+    return lambda side: side.up(f"--scale worker={count} --scale once={count}")
+
+
 def down_and_up(side):
     side.run("down")
     side.up()
@@ -212,6 +216,7 @@ def steps(chance):
         [("crash plain", end("plain", 1)), ("edit plain", lambda side: side.edit("plain"))],
         [("start slowly", lambda side: side.edit("db", DELAY="45")), ("edit db", lambda side: side.edit("db"))],
         [("hold a connection", hold_a_connection)],
+        [("scale out", scale(3)), ("scale in", scale(1))],
     ]
 
 

@@ -12,6 +12,7 @@ use quorate_core::state::health::steady_ms;
 use quorate_core::state::{Confirmation, Container, PortBinding, Task};
 use quorate_core::{ArnScope, State, StateVersion};
 use quorate_proto::agent as wire;
+use quorate_resources::extensions::{self, Extensions};
 use quorate_resources::profile;
 use quorate_services::TaskRoles;
 use quorate_services::ecr::names::ImageName;
@@ -246,9 +247,27 @@ fn containers(
         if place == 0 && specs.iter().all(|it| it.hostname.is_empty()) {
             container.hostname = lasting_host_name(state, task).unwrap_or_default();
         }
+        if is_one_of_several(state, task) {
+            remove_own_names(&mut container.docker_labels);
+        }
         container
     });
     containers.collect()
+}
+
+/// Whether the task belongs to a project's service that has several replicas.
+fn is_one_of_several(state: &State, task: &Task) -> bool {
+    let service = task.service_key().and_then(|key| state.service(&key));
+    state.profile_of(task).is_some() && service.is_some_and(|it| it.spec.desired_count > 1)
+}
+
+/// Lets the service's names lead to all of its replicas, instead of to the task itself.
+fn remove_own_names(labels: &mut BTreeMap<String, String>) {
+    let mut options = Extensions::of(labels);
+    if !options.own_names.is_empty() {
+        options.own_names.clear();
+        labels.insert(extensions::LABEL.to_owned(), json!(options).to_string());
+    }
 }
 
 /// The host name that a task shares with the tasks that it replaces, if it has one.
