@@ -29,7 +29,7 @@ LOADS = {
     "memory": ("exec tail /dev/zero", KILLS),
     "processes": ("f() { while :; do f & done; }; f 2>/dev/null & exec sleep 9999", "awk '/^processes/ {print int($2 / 2000)}' /proc/stat"),
     "disk": ("cat /dev/zero >/tmp/zeros; exec sleep 9999", KILLS),
-    "logs": ("exec yes one of very many lines", "du -sm /var/lib/quorate | cut -f 1"),
+    "logs": ("exec base64 /dev/urandom", "du -sm /var/lib/quorate/server/logs | cut -f 1"),
     "dns": (
         f"exec 3>/dev/udp/$$(awk '/^nameserver/ {{print $$2}}' /etc/resolv.conf)/53; while :; do printf '{QUERY}' $$RANDOM >&3; done",
         "awk '/^Udp: [0-9]/ {print int(($2 + $4) / 5000)}' /proc/net/snmp",

@@ -1,7 +1,7 @@
 //! The queries that wait for the server. Clients take turns, so that one client's flood delays another's query by one query at most.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::net::{IpAddr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// What one client may have waiting. Its further queries are dropped.
 const QUERIES_MAX: usize = 512;
@@ -14,6 +14,8 @@ pub(super) struct Backlog(BTreeMap<IpAddr, Queue>);
 struct Queue {
     queries: VecDeque<(SocketAddr, Vec<u8>)>,
     bytes: usize,
+    /// Whether the queue has overflowed, and is still more than half full.
+    is_flooded: bool,
 }
 
 impl Backlog {
@@ -26,7 +28,19 @@ impl Backlog {
         if queue.queries.len() < QUERIES_MAX && queue.bytes < BYTES_MAX {
             queue.bytes += query.len();
             queue.queries.push_back((peer, query.to_vec()));
+        } else {
+            queue.is_flooded = true;
         }
+    }
+
+    /// The clients whose further queries are not worth reading.
+    pub(super) fn flooding_clients(&self) -> BTreeSet<Ipv4Addr> {
+        let flooded = self.0.iter().filter(|(_, queue)| queue.is_flooded);
+        let addresses = flooded.filter_map(|(client, _)| match client {
+            IpAddr::V4(address) => Some(*address),
+            IpAddr::V6(_) => None,
+        });
+        addresses.collect()
     }
 
     /// Takes the oldest query of each client.
@@ -39,6 +53,8 @@ impl Backlog {
                     .pop_front()
                     .inspect(|it| queue.bytes -= it.1.len()),
             );
+            queue.is_flooded &=
+                queue.queries.len() > QUERIES_MAX / 2 || queue.bytes > BYTES_MAX / 2;
             !queue.queries.is_empty()
         });
         round
@@ -55,12 +71,18 @@ mod tests {
         let mut backlog = Backlog::default();
         (0..9_000).for_each(|_| backlog.push(noisy, b"flood"));
         backlog.push(quiet, b"db");
+        assert_eq!(backlog.flooding_clients(), [[10, 0, 0, 2].into()].into());
         assert_eq!(
             backlog.next_round(),
             [(noisy, b"flood".to_vec()), (quiet, b"db".to_vec())]
         );
-        let rest = std::iter::from_fn(|| backlog.next_round().pop());
-        assert_eq!(rest.count(), QUERIES_MAX - 1);
+        for left in (0..QUERIES_MAX - 1).rev() {
+            assert_eq!(backlog.next_round().len(), 1);
+            assert_eq!(
+                backlog.flooding_clients().is_empty(),
+                left <= QUERIES_MAX / 2
+            );
+        }
         assert!(backlog.is_empty());
     }
 }

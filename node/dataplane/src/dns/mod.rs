@@ -4,6 +4,7 @@ mod aliases;
 mod backlog;
 mod forward;
 mod hosted;
+mod mute;
 mod names;
 pub(crate) mod outside;
 mod respond;

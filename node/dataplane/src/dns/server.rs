@@ -1,5 +1,6 @@
 //! The UDP and TCP listeners. They serve only this instance's tasks and containers.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::RwLock;
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,7 +20,7 @@ use super::forward::{self, DATAGRAM_BYTES, Forwarder};
 use super::hosted::Directory;
 use super::names::Names;
 use super::respond::{Decision, Forward, Transport, decide};
-use super::tcp;
+use super::{mute, tcp};
 use crate::proxy::ProxiedNames;
 use crate::shares::{Shares, Slot};
 use crate::table::{Change, Table};
@@ -160,6 +161,7 @@ impl Server {
         let (mut forwards, mut buffer) = (JoinSet::new(), vec![0; DATAGRAM_BYTES]);
         let shares = Shares::new(FORWARDS_MAX);
         let (mut backlog, mut is_stopping) = (Backlog::default(), false);
+        let mut muted = BTreeSet::new();
         // Keep serving while forwards are pending: they hold the socket open, so the kernel still sends it a share of the queries.
         while !(is_stopping && forwards.is_empty() && backlog.is_empty()) {
             tokio::select! {
@@ -179,7 +181,13 @@ impl Server {
                     Err(_) => break,
                 }
             }
-            for (peer, query) in backlog.next_round() {
+            let round = backlog.next_round();
+            let flooding = backlog.flooding_clients();
+            // A failed change is tried again in the next round.
+            if flooding != muted && mute::only(&SockRef::from(&*socket), &flooding).is_ok() {
+                muted = flooding;
+            }
+            for (peer, query) in round {
                 let response = match self.decide(&query, peer, Transport::Udp) {
                     Decision::Drop => None,
                     Decision::Forward(pending) if let Some(slot) = shares.take(peer.ip()) => {
