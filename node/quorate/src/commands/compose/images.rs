@@ -67,8 +67,6 @@ pub(super) struct Images {
     built: BTreeMap<String, String>,
     /// The images, by their names in the Compose file.
     known: BTreeMap<String, Image>,
-    /// The containers that need [`REQUIRE_MOUNTS_LABEL`], by their family and name.
-    guarded: BTreeSet<(String, String)>,
     pub(super) changes: Vec<Change>,
     pub(super) risks: Vec<String>,
 }
@@ -80,21 +78,6 @@ fn is_unchecked(definition: &ecs::TaskDefinition) -> bool {
         && containers
             .iter()
             .all(|it| !it.docker_labels.contains_key(REQUIRE_MOUNTS_LABEL))
-}
-
-/// Whether the instance must check that each `VOLUME` of the image has a mount.
-///
-/// A deployed image keeps its setting if this machine can read the image, so that a new number of replicas replaces no task.
-fn needs_guard(service: &Service, image: &Image, before: &ecs::TaskDefinition) -> bool {
-    let keeps_data = service.is_single() || service.is_stateful();
-    let mut containers = before.container_definitions.iter();
-    match containers.find(|container| container.image == image.name) {
-        Some(deployed) => {
-            deployed.docker_labels.contains_key(REQUIRE_MOUNTS_LABEL)
-                || keeps_data && image.facts.is_none()
-        }
-        None => keeps_data,
-    }
 }
 
 /// Keeps what an earlier `up` learned from the images, because this machine may lack an image that another machine could read.
@@ -205,10 +188,6 @@ impl Images {
             let known = &self.known[&container.image];
             self.risks
                 .extend(known.outage(service, before).filter(|_| is_selected));
-            if needs_guard(service, known, before) {
-                self.guarded
-                    .insert((service.family.clone(), container.name.clone()));
-            }
             let Image { name, facts, .. } = known;
             let ports = options.image_ports.get_or_insert_default();
             let Some(facts) = facts else {
@@ -287,6 +266,7 @@ impl Images {
 
     /// Puts the images into a service's definition.
     pub(super) fn fill(&self, service: &mut Service) {
+        let keeps_data = service.is_single() || service.is_stateful();
         for container in service.definition["containerDefinitions"]
             .as_array_mut()
             .into_iter()
@@ -302,8 +282,7 @@ impl Images {
                         id.as_str().into();
                 }
             }
-            let name = container["name"].as_str().unwrap_or_default().to_owned();
-            if self.guarded.contains(&(service.family.clone(), name)) {
+            if keeps_data {
                 container["dockerLabels"][REQUIRE_MOUNTS_LABEL] = "true".into();
             }
         }

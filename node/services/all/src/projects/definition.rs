@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::directories::digest;
-use super::merge::{self, Members, Path, Values, members};
+use super::merge::{self, Path, Values, members};
 use super::mounts::sticky_volumes;
 use super::pass::{Flow, Pass};
 use super::{images, invalid, tag};
@@ -220,18 +220,11 @@ impl<'a> Pass<'a> {
                 error.message()
             )));
         }
-        let differs = |other: &Members, path: &Path| other.get(path) != now.get(path);
-        let has_drifted = |path: &&Path| {
-            path[0] != "volumes"
-                && !merge::is_pin(path)
-                && earlier.iter().chain([&next]).all(|it| differs(it, path))
-        };
-        let overwritten = next
-            .keys()
-            .filter(|_| !now.is_empty() && !earlier.is_empty())
-            .filter(has_drifted)
-            .cloned()
-            .collect();
+        // A new number of replicas must not replace tasks, so the guard changes only together with another member.
+        if merge::are_equal_apart_from_guards(&now, &members(&definition)) {
+            definition.clone_from(&running);
+        }
+        let overwritten = merge::drifted(&now, &earlier, &next);
         Ok(Wanted {
             definition,
             running,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 use quorate_resources::profile::{self, PIN_LABEL};
 use serde_json::Value;
 
@@ -135,10 +136,26 @@ pub(super) fn foreign(running: &Members, earlier: &[Members], wanted: &Members) 
             !is_of_file(path)
                 && !is_label(path, profile::LABEL)
                 && !is_pin(path)
+                && !is_mount_guard(path)
                 && !is_of_removed_container(path)
         })
         .cloned()
         .collect()
+}
+
+/// The members of `wanted` whose value in `running` comes from no version of the file.
+pub(super) fn drifted(running: &Members, earlier: &[Members], wanted: &Members) -> Vec<Path> {
+    if running.is_empty() || earlier.is_empty() {
+        return Vec::new();
+    }
+    let has_drifted = |path: &&Path| {
+        let mut versions = earlier.iter().chain([wanted]);
+        path[0] != "volumes"
+            && !is_pin(path)
+            && !is_mount_guard(path)
+            && versions.all(|version| version.get(*path) != running.get(*path))
+    };
+    wanted.keys().filter(has_drifted).cloned().collect()
 }
 
 fn is_label(path: &[String], name: &str) -> bool {
@@ -148,6 +165,19 @@ fn is_label(path: &[String], name: &str) -> bool {
 /// Whether the member is the label of an image pin, which the cluster sets.
 pub(super) fn is_pin(path: &[String]) -> bool {
     is_label(path, PIN_LABEL)
+}
+
+/// Whether the member is the label that `up` gives only to a single replica and to stateful replicas.
+pub(super) fn is_mount_guard(path: &[String]) -> bool {
+    is_label(path, REQUIRE_MOUNTS_LABEL)
+}
+
+/// Whether two definitions are equal apart from the labels of [`is_mount_guard`].
+pub(super) fn are_equal_apart_from_guards(one: &Members, other: &Members) -> bool {
+    let is_compared = |(path, _): &(&Path, &Value)| !is_mount_guard(path);
+    one.iter()
+        .filter(is_compared)
+        .eq(other.iter().filter(is_compared))
 }
 
 /// Whether a description has the values that may be confidential. A plan ends up in the logs of pipelines, so it hides them.

@@ -327,3 +327,35 @@ fn up_starts_an_ended_replica_and_keeps_the_others() {
     assert_eq!(live(&site).len(), 2);
     assert!(live(&site).contains(before.last().unwrap()));
 }
+
+#[test]
+fn the_guard_of_a_single_replica_changes_only_with_another_member() {
+    let web = |image: &str, replicas: u32| {
+        let labels = (replicas == 1).then(|| json!({"quorate.require-mounts": "true"}));
+        let web = service("web", &json!({"image": image, "dockerLabels": labels}));
+        let web = with(web, "setsReplicas", json!(true));
+        up("/shop", &[with(web, "replicas", json!(replicas))])
+    };
+    let mut site = Site::new();
+    for (image, replicas, revision, is_guarded) in [
+        ("web:1", 1, 1, true),
+        ("web:1", 3, 1, true),
+        ("web:1", 2, 1, true),
+        ("web:2", 2, 2, false),
+        ("web:2", 1, 2, false),
+        ("web:2", 1, 2, false),
+        ("web:3", 1, 3, true),
+    ] {
+        let plan = site.apply(&web(image, replicas));
+        assert_eq!(plan.drift, [""; 0]);
+        let deployed = site.service("web").unwrap().primary().unwrap();
+        let has_label = site
+            .definition("web")
+            .to_string()
+            .contains("require-mounts");
+        assert_eq!(
+            (deployed.definition.revision, has_label),
+            (revision, is_guarded)
+        );
+    }
+}
