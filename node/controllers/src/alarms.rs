@@ -96,7 +96,7 @@ impl Controller for Alarms {
 pub struct Evaluation {
     alarm: Record<Alarm>,
     /// The sequence number for a state change. `None` while some node is too old to queue alarm changes.
-    place: Option<u64>,
+    place: u64,
     /// The range of seconds during which these periods are the alarm's newest.
     current: Range<i64>,
     plan: Plan,
@@ -117,11 +117,11 @@ impl Evaluation {
         };
         rows.filter_map(Record::of)
             .filter(|alarm| !is_held(alarm))
-            .filter_map(|alarm| Self::new(alarm, alarm_changes::place(state), now))
+            .filter_map(|alarm| Self::new(alarm, state.applied_index(), now))
             .collect()
     }
 
-    fn new(alarm: Record<Alarm>, place: Option<u64>, now: Millis) -> Option<Self> {
+    fn new(alarm: Record<Alarm>, place: u64, now: Millis) -> Option<Self> {
         let plan = alarms::plan(&alarm.data).ok()?;
         let period_s = plan.period_s();
         let span_s = period_s * (alarm.data.condition.evaluation_periods + alarms::EXTRA_PERIODS);

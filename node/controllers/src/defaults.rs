@@ -1,7 +1,7 @@
 //! Creates the default resources that every account has, once the state version supports them. Also writes the migration
 //! after the state version has risen.
 
-use quorate_core::{IdGenerator, StateVersion};
+use quorate_core::IdGenerator;
 use quorate_services::{Context, defaults, migration};
 
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
@@ -19,7 +19,7 @@ impl Controller for Defaults {
             request: mint.request(),
             ..*cx
         };
-        if !defaults::exist(cx.state) && cx.state.version() >= StateVersion::NOTIFICATIONS {
+        if !defaults::exist(cx.state) {
             Step::periodic(vec![defaults::create(cx)], 0)
         } else if cx.state.awaits_migration() {
             Step::periodic(vec![migration::next_command(cx)], 0)

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_core::IdGenerator;
 use quorate_core::restoration::Mode;
-use quorate_core::{IdGenerator, StateVersion};
 use quorate_services::Context;
 use quorate_services::records::Record;
 use quorate_services::volumes::destinations::Destination;
@@ -76,11 +76,9 @@ impl Controller for Destinations {
             .into_iter()
             .chain(listings)
             .filter(|(work, pause_ms)| {
-                cx.state.version() >= StateVersion::RESTORES
-                    && self
-                        .ended_at_ms
-                        .get(work.key())
-                        .is_none_or(|at| observed.uptime_ms >= at + pause_ms)
+                self.ended_at_ms
+                    .get(work.key())
+                    .is_none_or(|at| observed.uptime_ms >= at + pause_ms)
             });
         Step {
             calls: due.map(|(work, _)| Call::Destination(work)).collect(),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::table::BlobRevision;
-use quorate_core::{Command, IdGenerator, Millis, StateVersion};
+use quorate_core::{Command, IdGenerator, Millis};
 use quorate_resources::Resource as _;
 use quorate_resources::blobs::Blob;
 use quorate_services::Context;
@@ -61,10 +61,7 @@ impl Controller for Images {
         }
         let is_trusted = Restoration::of(cx.state)
             .is_none_or(|it| it.mode == Mode::Active && cx.wall.since_ms(it.at) > AFTER_RESTORE_MS);
-        if cx.state.version() >= StateVersion::ZONES
-            && is_trusted
-            && let Some(step) = expire(cx)
-        {
+        if is_trusted && let Some(step) = expire(cx) {
             return step;
         }
         Step {

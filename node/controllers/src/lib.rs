@@ -34,9 +34,7 @@ pub mod volume_jobs;
 pub mod volume_schedules;
 
 pub(crate) mod fleet_change;
-pub(crate) mod volume_findings;
-
-use quorate_core::events::{Event, Point};
+pub(crate) use quorate_core::events::{Event, Point};
 use quorate_core::{Command, IdGenerator, Liveness};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_services::Context;

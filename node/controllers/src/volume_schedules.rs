@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_core::command::{VolumeAction, VolumeChange};
 use quorate_core::restoration::Mode;
 use quorate_core::state::{ClusterStatus, DesiredStatus, Instance, StopCode, VolumeBlock};
-use quorate_core::{Command, IdGenerator, StateVersion};
+use quorate_core::{Command, IdGenerator};
 use quorate_services::Context;
 use quorate_services::records::{Changes, Record, Resource as _};
 use quorate_services::volumes::off_site::OffSite;
@@ -45,7 +45,6 @@ impl Controller for VolumeSchedules {
                 && it.is_reporting()
                 && !it.awaits_volume_report
                 && is_scheduling
-                && cx.state.version() >= StateVersion::VOLUME_BACKUPS
         });
         // A pass does not see its own commands, so it starts a job on only one of the instances that have replicas.
         let mut has_replica_job = false;
@@ -141,10 +140,7 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
         };
         return Some(Order { options, ..order });
     }
-    let newest = volume
-        .history()
-        .rfind(|it| !it.is_absent)
-        .filter(|_| cx.state.version() >= StateVersion::RESTORES)?;
+    let newest = volume.history().rfind(|it| !it.is_absent)?;
     if policy.is_verification_due(volume, cx.wall) {
         let options = JobOptions {
             verifies_all: true,

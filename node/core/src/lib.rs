@@ -67,5 +67,3 @@ pub use reconcile::{Liveness, MassSilence, Policy, reconcile};
 pub use state::State;
 pub use time::Millis;
 pub use version::StateVersion;
-
-// Aliases for the names that the first release used.

@@ -31,8 +31,8 @@ pub struct Members {
 /// The leader's next step towards the membership that the records describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Transfer leadership to this voter first, because a leader does not remove itself.
-    HandOver(NodeId),
+    /// Transfer leadership to one of these voters first, because a leader does not remove itself.
+    HandOver(BTreeSet<NodeId>),
     /// Make exactly these nodes the voters. Former voters leave the membership entirely.
     Vote(BTreeSet<NodeId>),
     /// Remove these learners.
@@ -80,8 +80,9 @@ fn step_towards(mut wanted: BTreeSet<NodeId>, members: &Members) -> Option<Step>
         return Some(Step::Vote(wanted));
     }
     let successors = &wanted & &members.caught_up;
-    if let Some(voter) = successors.intersection(&members.voters).next() {
-        return Some(Step::HandOver(*voter));
+    let voting = &successors & &members.voters;
+    if !voting.is_empty() {
+        return Some(Step::HandOver(voting));
     }
     if successors.is_empty() {
         return None;
@@ -365,7 +366,7 @@ mod tests {
         let mut now = members(&[1, 2, 3], &[4]);
         assert_eq!(next(&state, &now), Some(Step::Vote(set(&[1, 3, 4]))));
         now.leader = NodeId(2);
-        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(1))));
+        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[1, 3]))));
         now.caught_up.remove(&NodeId(4));
         assert_eq!(next(&state, &now), None, "the old one votes until then");
         let done = members(&[1, 3, 4], &[]);
@@ -393,11 +394,11 @@ mod tests {
     fn leadership_goes_only_to_a_node_that_stays() {
         let state = state([replacing(4, 1), replacing(5, 2)]);
         let mut now = members(&[1, 2, 3], &[4, 5]);
-        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(3))));
+        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[3]))));
         now.caught_up.remove(&NodeId(3));
         assert_eq!(next(&state, &now), Some(Step::Vote(set(&[1, 3, 4, 5]))));
         (now.voters, now.learners) = (set(&[1, 3, 4, 5]), set(&[]));
-        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(4))));
+        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[4, 5]))));
         now.caught_up = set(&[1]);
         assert_eq!(next(&state, &now), None);
     }
@@ -415,7 +416,7 @@ mod tests {
         let both = Step::Vote(set(&[1, 2]));
         assert_eq!(next(&state, &members(&[1], &[2])), Some(both));
         let mut now = members(&[1, 2], &[]);
-        assert_eq!(next(&state, &now), Some(Step::HandOver(NodeId(2))));
+        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[2]))));
         now.leader = NodeId(2);
         assert_eq!(next(&state, &now), Some(Step::Vote(set(&[2]))));
         now.voters = set(&[2]);

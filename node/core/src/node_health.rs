@@ -68,8 +68,6 @@ pub fn better_leader(leader: NodeId, all: &[NodeHealth], voters: usize) -> Optio
     best.map(|(one, _)| one.node)
 }
 
-// Aliases for the names that the first release used.
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,7 @@ use crate::placement::{
     share,
 };
 use crate::reconcile::services::room::short_services;
-use crate::{Command, IdGenerator, Plan, Problem, State, StateVersion, place};
+use crate::{Command, IdGenerator, Plan, Problem, State, place};
 
 /// RunTask or StartTask, parsed and checked.
 #[derive(Clone, Debug)]
@@ -115,10 +115,7 @@ pub fn decide(
         return share_out(ask, problem, order, mint);
     }
     // Fargate never lacks capacity, so its clients treat a failure as final.
-    if ask.launch_type == ProviderName::FARGATE
-        && state.version() >= StateVersion::CLIENTS
-        && may_fit_later(&problem)
-    {
+    if ask.launch_type == ProviderName::FARGATE && may_fit_later(&problem) {
         let count = placeable_now(&problem);
         let placed = place(&Problem { count, ..problem }).placed;
         let tasks = placed.iter().map(|it| order.task(it, mint)).collect();
@@ -190,11 +187,7 @@ fn placeable_now(problem: &Problem<'_>) -> usize {
         .queues()
         .any(|it| state.fargate_host(&it.cluster) == host);
     let is_contended = has_queue || !short_services(state, cluster).is_empty();
-    if is_contended && state.version() >= StateVersion::CLIENTS {
-        0
-    } else {
-        problem.count
-    }
+    if is_contended { 0 } else { problem.count }
 }
 
 /// Starts `tasks`, and queues the number of tasks that `short` gives for each provider.

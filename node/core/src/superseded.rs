@@ -2,7 +2,7 @@
 
 use crate::documents::Document;
 use crate::table::{RowKey, RowValue, Transaction};
-use crate::{Command, State, StateVersion};
+use crate::{Command, State};
 
 const KIND: &str = "quorate:superseded";
 
@@ -14,9 +14,9 @@ pub fn clusters(state: &State) -> impl Iterator<Item = &str> {
         .map(|row| row.key.id.as_str())
 }
 
-/// The command that records a cluster as superseded. `None` for a state of the first release, which has no generic table.
+/// The command that records a cluster as superseded.
 #[must_use]
-pub fn record(state: &State, cluster_id: &str) -> Option<Command> {
+pub fn record(cluster_id: &str) -> Command {
     let value = RowValue {
         body: Document::default(),
         tags: Vec::new(),
@@ -29,5 +29,5 @@ pub fn record(state: &State, cluster_id: &str) -> Option<Command> {
         puts: vec![(RowKey::new(KIND, cluster_id), value)],
         ..Transaction::default()
     };
-    (state.version() >= StateVersion::WORKLOADS).then(|| Command::Transact(Box::new(transaction)))
+    Command::Transact(Box::new(transaction))
 }

@@ -18,52 +18,9 @@ use crate::state::State;
 pub struct StateVersion(pub u32);
 
 impl StateVersion {
-    /// The version of a new cluster. It is also assumed for a node that reports no version.
-    pub const FIRST: Self = Self(1);
-    /// Adds the generic table, sticky volumes, pinned image digests, runtime health and `healthy-after`.
-    pub const WORKLOADS: Self = Self(2);
-    /// Adds IAM, join tokens and the security settings. Every node authorizes calls and uses TLS.
-    pub const SECURITY: Self = Self(3);
-    /// Adds the task network, VPCs, security groups and Cloud Map.
-    pub const NETWORK: Self = Self(4);
-    /// Adds load balancers, certificates, traffic shifts, hook tasks and Service Connect.
-    pub const BALANCING: Self = Self(5);
-    /// Adds log groups, metric alarms and deployment alarms. Every node stores logs and metrics.
-    pub const MONITORING: Self = Self(6);
-    /// Adds schedules, event rules and autoscaling: rows that are due at a time, and atomic groups of commands.
-    pub const AUTOMATION: Self = Self(7);
-    /// Adds hooks, rolls, managed scaling and their events.
-    pub const FLEET: Self = Self(8);
-    /// Adds lost tasks that stay until they are replaced, agents' reports of steady tasks, the copies of sticky volumes and impaired instances.
-    pub const RESILIENCE: Self = Self(9);
-    /// Adds stable addresses, the names and gateway ports of balancers, and the key algorithms of requested certificates.
-    pub const ADDRESSES: Self = Self(10);
-    /// Adds the image registry, the blob store and OpenID Connect providers.
-    pub const DELIVERY: Self = Self(11);
-    /// Adds hosted zones, and the check that expired images are still unused.
-    pub const ZONES: Self = Self(12);
-    /// Adds the backups and moves of sticky volumes.
-    pub const VOLUME_BACKUPS: Self = Self(13);
-    /// Adds topics, alerts, metric filters, prefix lists, early success of deployments, and the records of KMS and EFS.
-    pub const NOTIFICATIONS: Self = Self(14);
-    /// Adds the container options, names and ports that Compose needs, and Express services.
-    pub const COMPOSE: Self = Self(15);
-    /// Adds the epochs and marks of volume copies, the owners of repositories, and the off-site backup.
-    pub const RESTORES: Self = Self(16);
-    /// Adds the claims that tell an agent from its clone, and health checkers that abstain.
-    pub const CLAIMS: Self = Self(17);
-    /// Adds projects, the clusters that own rows and families, and the seeds of volume copies.
-    pub const PROJECTS: Self = Self(18);
-    /// Adds sites, the encrypted task network, and pulls that precede the stop of a task.
-    pub const SITES: Self = Self(19);
-    /// Adds queued Fargate tasks and their timeout, session tags, Auto Scaling groups, and alarms with percentiles and metric math.
-    pub const CLIENTS: Self = Self(20);
-    /// Adds stateful services: the indexes of replicas, and their route checks.
-    pub const STATEFUL: Self = Self(21);
-    /// Adds the experiments of the Fault Injection Service, and their service events.
-    pub const EXPERIMENTS: Self = Self(22);
-    /// Adds the reports of silent neighbours, and suspected tasks. An exit before a restore or at a reboot completes no service.
-    pub const NEIGHBOURS: Self = Self(23);
+    /// The version of release 0.3, the only release that can run beside this one. Below it, a cluster takes no write except those
+    /// that raise its version.
+    pub const BASE: Self = Self(23);
     /// The version of release 0.4. It enforces what 0.3 only stored; see [`crate::migrate`].
     pub const SAFE_DEFAULTS: Self = Self(24);
     /// The newest version in a release build. Builds for upgrade tests support one version more.
@@ -73,8 +30,9 @@ impl StateVersion {
 }
 
 impl Default for StateVersion {
+    /// The version with which every log begins. It is also assumed for a node that reports no version.
     fn default() -> Self {
-        Self::FIRST
+        Self(1)
     }
 }
 
@@ -110,10 +68,13 @@ pub struct Outdated {
 /// The command that raises the state to the newest version that all `members` know, if it is lower.
 #[must_use]
 pub fn raise(state: &State, members: &[NodeId]) -> Option<Raise> {
-    let known = members.iter().map(|member| state.node(*member));
-    // A member without a record may support only an older version.
-    let known: Option<Vec<_>> = known.map(|node| Some(node?.state_version)).collect();
-    let known = known?.into_iter();
+    let records = Vec::from_iter(members.iter().filter_map(|member| state.node(*member)));
+    // A founder that has never started must not keep the others from serving. It has to start with this release.
+    let has_absent_founder = !records.is_empty() && records.len() < members.len();
+    let known = records
+        .iter()
+        .map(|record| record.state_version)
+        .chain(has_absent_founder.then_some(StateVersion::CURRENT));
     let to = if is_seeded(Bug::RaisedTooEarly) {
         known.max()?
     } else {
@@ -121,7 +82,7 @@ pub fn raise(state: &State, members: &[NodeId]) -> Option<Raise> {
     };
     (to > state.version()).then(|| Raise {
         to,
-        members: members.to_vec(),
+        members: records.iter().map(|record| record.node).collect(),
     })
 }
 
@@ -182,6 +143,9 @@ impl fmt::Display for TooEarly {
             let comma = if at == 0 { "" } else { ", " };
             write!(f, "{comma}node {node} runs {program}")?;
         }
+        if *has < StateVersion::BASE {
+            return f.write_str(". Only release 0.3 can run beside this release");
+        }
         f.write_str(". Run `quorate upgrade plan` for the steps")
     }
 }
@@ -219,11 +183,31 @@ mod tests {
     }
 
     #[test]
+    fn a_founder_that_has_never_started_holds_nothing_back() {
+        let mut state = State::default();
+        let members = [NodeId(1), NodeId(2)];
+        assert_eq!(raise(&state, &members), None);
+        carry_out(&mut state, runs(1, "9.0.0", StateVersion::CURRENT.0 + 1)).unwrap();
+        let step = raise(&state, &members).unwrap();
+        carry_out(&mut state, Command::RaiseVersion(step)).unwrap();
+        assert_eq!(state.version(), StateVersion::CURRENT);
+    }
+
+    #[test]
+    fn an_older_cluster_takes_only_the_writes_that_raise_its_version() {
+        let mut state = State::at_version(StateVersion(15));
+        carry_out(&mut state, runs(2, "0.2.0", 15)).unwrap();
+        let refusal = admit(&state, Command::PurgeDefinitions.since()).unwrap_err();
+        let text = refusal.to_string();
+        assert!(text.contains("node 2 runs 0.2.0. Only release"), "{text}");
+        assert_eq!(admit(&state, runs(2, "0.4.0", 24).since()), Ok(()));
+    }
+
+    #[test]
     fn a_version_rises_once_all_members_know_it_and_binds_from_then_on() {
         let mut state = State::default();
         let members = [NodeId(1), NodeId(2)];
         carry_out(&mut state, runs(1, "0.2.0", 2)).unwrap();
-        assert_eq!(raise(&state, &members), None, "node 2 never said");
         carry_out(&mut state, runs(2, "0.1.0", 1)).unwrap();
         assert_eq!(raise(&state, &members), None, "node 2 is older");
         let refused = admit(&state, StateVersion(2)).unwrap_err();
@@ -241,7 +225,7 @@ mod tests {
             matches!(refused, Err(Rejection::Outdated(_))),
             "{refused:?}"
         );
-        assert_eq!(state.version(), StateVersion::FIRST);
+        assert_eq!(state.version(), StateVersion::default());
 
         carry_out(&mut state, runs(2, "0.2.0", 2)).unwrap();
         carry_out(&mut state, Command::RaiseVersion(step)).unwrap();

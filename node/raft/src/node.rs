@@ -278,7 +278,7 @@ impl Consensus {
                 tracing::warn!("stopping during a membership change; start this node again if the others have no quorum");
             }).ok(),
         };
-        let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(None)).await;
+        let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(|_| true)).await;
         stop_for(&shared.stopped, StopReason::Shutdown);
         shared.stop.cancel();
         shared.tasks.close();
@@ -298,7 +298,7 @@ impl Consensus {
 impl Consensus {
     /// Transfers leadership to `to`, if this node is the leader. Returns true once another node leads.
     pub async fn hand_over(&self, to: NodeId, deadline: Instant) -> bool {
-        let handed = timeout_at(deadline, self.shared.hand_over(Some(to))).await;
+        let handed = timeout_at(deadline, self.shared.hand_over(|node| node == to)).await;
         handed.unwrap_or(false)
     }
 }

@@ -400,6 +400,8 @@ mod tests {
         config.threads = Threads::Shared;
         let node = start(config).await.unwrap();
         node.leadership().wait_for(|now| now.is_me).await.unwrap();
+        node.await_base_version(Instant::now() + Duration::from_secs(60))
+            .await;
         node
     }
 
@@ -425,7 +427,7 @@ mod tests {
                 command: Command::PurgeDefinitions,
                 by: None,
             };
-            let (items, needs) = (vec![item.encode()], StateVersion::FIRST);
+            let (items, needs) = (vec![item.encode()], StateVersion::BASE);
             let proposed = node.shared.propose(origin(number), items, needs, deadline);
             let mut answer = Box::pin(proposed);
             assert!(poll!(&mut answer).is_pending(), "{number} is not queued");

@@ -72,7 +72,9 @@ pub(crate) async fn make(
     let mut leadership = consensus.leadership();
     let mut is_written = false;
     while leadership.wait_for(|now| now.is_me).await.is_ok() {
-        if consensus.barrier(Instant::now() + TIMEOUT).await.is_err() {
+        consensus.await_base_version(Instant::now() + TIMEOUT).await;
+        let is_current = consensus.barrier(Instant::now() + TIMEOUT).await.is_ok();
+        if !is_current || !consensus.state().has_base_version() {
             sleep(RETRY_PAUSE).await;
             continue;
         }

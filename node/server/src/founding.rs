@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_core::{Item, StateVersion};
+use quorate_core::Item;
 use quorate_raft::Consensus;
 use quorate_services::keychain::{remove_secret, write_secret};
 use quorate_services::security::Settings;
@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Finishes founding, and retries until it succeeds. After a crash the work is repeated, which at worst leaves unused tokens.
 pub(crate) async fn finish(consensus: Consensus, gateway: Gateway, data_dir: PathBuf) {
-    while consensus.state().version() < StateVersion::SECURITY {
+    while !consensus.state().has_base_version() {
         sleep(RETRY).await;
     }
     while let Err(why) = attempt(&consensus, &gateway, &data_dir).await {

@@ -98,11 +98,14 @@ class Server(Machine):
     def run_node(self, command):
         self.start(self.node, f"exec {command} --data-dir {self.node} --healthy-after 2s --blob-reserve-mib 0")
 
-    def install(self, binary):
-        """Restarts the node and the agent with `binary`, as the package does."""
+    def stop_node(self):
         node = self.sh(f"pgrep -of -- '--data-dir [n]ode{self.node[-1]}'")
         self.sh(f"kill {node}; while kill -0 {node} 2>/dev/null; do sleep 0.1; done")
+
+    def start_node(self, binary):
         self.run_node(f"{binary} server --config {self.node}/node.toml")
+
+    def restart_agent(self, binary):
         self.stop_agent()
         self.run_agent(f"{binary} agent")
         until(f"{self.name} is ready", lambda: not self.attempt("curl --fail http://127.0.0.1:6572/readyz").returncode)
@@ -191,11 +194,17 @@ def back_up():
     return described()["backups"][0]["id"]
 
 
-def upgrade(servers):
+def upgrade(servers, stops_all=False):
     plan = quorate("upgrade plan")
     addresses = {one["nodeId"]: one["peerAddress"] for one in nodes()}
-    for node in plan["restart"]:
-        next(server for server in servers if addresses[node].startswith(f"{server.address}:")).install(CURRENT)
+    order = [next(server for server in servers if addresses[node].startswith(f"{server.address}:")) for node in plan["restart"]]
+    for batch in [order] if stops_all else [[server] for server in order]:
+        for server in batch:
+            server.stop_node()
+        for server in batch:
+            server.start_node(CURRENT)
+        for server in batch:
+            server.restart_agent(CURRENT)
     install_cli(CURRENT)
     expected = ["the newest that any node knows", "All nodes run the same version", "All agents run the nodes' version"]
     until("the upgrade is complete", lambda: (said := office.sh("quorate upgrade plan")) and all(text in said for text in expected))
@@ -215,7 +224,7 @@ def project():
     assert sum(name.endswith(("-db", "-web", "-writer")) for one in before for name, _ in one.values()) == 4, before
     load = Load(servers)
 
-    upgrade(servers)
+    upgrade(servers, stops_all=True)
     up(desk)
     (adopted,) = quorate("project ls")["projects"]
     assert [version["status"] for version in adopted["versions"]] == ["APPLIED"], adopted

@@ -88,50 +88,22 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restarts() {
-    let (released, new) = (
-        built("QUORATE_RELEASED_BIN", "a1446a1/quorate"),
-        quorate_binary(),
-    );
-    let mut cluster = TestCluster::start(|options| {
-        options.binary = released;
-        options.node_arguments = vec!["--snapshot-every".to_owned(), "100".to_owned()];
-    })
-    .await;
+async fn an_open_cluster_is_secured_under_load_and_no_task_restarts() {
+    let mut cluster = TestCluster::start(|_| ()).await;
     let ecs = cluster.any();
     let plain = ecs.register_sleeper("plain").await;
     let tasks = ecs.run(&plain, 2).await;
     ecs.running(&tasks).await;
     let processes = cluster.task_processes();
-    let load = Load::start(&cluster);
-    let secret = json!({"Name": "db", "SecretString": "value"});
 
-    for node in ["n1", "n2"] {
-        run(&mut cluster, node, &new).await;
-    }
-    let early = cluster
-        .ecs(&["n1"])
-        .client()
-        .call_secrets_manager("CreateSecret", secret.clone())
-        .await;
-    assert!(
-        matches!(early, Err(ClientError::Exception { status: 400, .. })),
-        "{early:?}"
-    );
-    ecs.stop(&ecs.run(&plain, 2).await).await;
-    run(&mut cluster, "n3", &new).await;
-    eventually("the state has the new version", RISE_LIMIT, || async {
-        (upgrade_plan(&cluster).await["stateVersion"] == StateVersion::NEWEST.0).then_some(())
-    })
-    .await;
-    load.end().await;
-
-    // Old agents still take plain tasks, and none that they cannot run.
     let made = ecs
         .client()
-        .call_secrets_manager("CreateSecret", secret)
+        .call_secrets_manager(
+            "CreateSecret",
+            json!({"Name": "db", "SecretString": "value"}),
+        )
         .await
-        .expect("every node knows secrets");
+        .expect("a secret can be created");
     let container = json!({
         "name": "main", "image": "app", "memory": 16, "command": ["sh", "-c", "exit ${#DB}"], "secrets": [{"name": "DB", "valueFrom": made["ARN"]}],
     });
@@ -140,11 +112,6 @@ async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restar
         json!({"family": "secret", "containerDefinitions": [container]}),
     )
     .await;
-    let refused = ecs
-        .call("RunTask", json!({"taskDefinition": "secret"}))
-        .await;
-    assert_eq!(refused["failures"][0]["reason"], "ATTRIBUTE", "{refused}");
-    run(&mut cluster, "a1", &new).await;
     let refused = ecs
         .call("RunTask", json!({"taskDefinition": "secret"}))
         .await;
@@ -159,7 +126,7 @@ async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restar
     let more = ecs.run(&plain, 4).await;
     ecs.running(&more).await;
     ecs.stop(&more).await;
-    let ecs = secure(&mut cluster, &new).await;
+    let ecs = secure(&mut cluster).await;
     ecs.running(&tasks).await;
     ecs.stop(&ecs.run(&plain, 2).await).await;
     assert_eq!(
@@ -169,16 +136,6 @@ async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restar
 }
 
 /// The two releases time their elections differently, so each leads the other, and a leader dies in each mixture.
-#[tokio::test]
-async fn release_16aaf3d_is_upgraded_node_by_node_under_load_and_no_task_restarts() {
-    upgrade_with_killed_leaders(built("QUORATE_16AAF3D_BIN", "16aaf3d/quorate")).await;
-}
-
-#[tokio::test]
-async fn release_c386eb15_is_upgraded_node_by_node_under_load_and_no_task_restarts() {
-    upgrade_with_killed_leaders(built("QUORATE_C386EB15_BIN", "c386eb15/quorate")).await;
-}
-
 #[tokio::test]
 async fn release_f117e251_is_upgraded_node_by_node_under_load_and_no_task_restarts() {
     upgrade_with_killed_leaders(built("QUORATE_F117E251_BIN", "f117e251/quorate")).await;
@@ -274,7 +231,7 @@ async fn enroll(cluster: &mut TestCluster, agent: &str) {
 }
 
 /// Closes the cluster while clients call over HTTPS, once a2 has a token too. Gives such a client.
-async fn secure(cluster: &mut TestCluster, program: &Path) -> Ecs {
+async fn secure(cluster: &mut TestCluster) -> Ecs {
     let (plain, bundle) = (Operator::of(cluster), cluster.directory().join("ca.pem"));
     std::fs::write(&bundle, plain.ok(&["ca", "show"])).expect("a file can be written");
     let endpoints: Vec<String> = cluster
@@ -324,7 +281,6 @@ async fn secure(cluster: &mut TestCluster, program: &Path) -> Ecs {
         code != 0 && said.contains("would lose their tasks"),
         "{said}"
     );
-    cluster.install("a2", program).expect("it is a member");
     enroll(cluster, "a2").await;
     let _ = operator.ok(&["secure", "--confirm"]);
     eventually("plain HTTP is refused", RISE_LIMIT, || async {

@@ -7,7 +7,7 @@ mod size;
 use std::collections::BTreeMap;
 
 use quorate_core::state::ProviderStatus;
-use quorate_core::{IdGenerator, State, StateVersion};
+use quorate_core::{IdGenerator, State};
 use quorate_services::Context;
 use quorate_services::auto_scaling::Group;
 use quorate_services::fleet::scaling::{Machine, Scaled, Scaling, Status, forget_group, settings};
@@ -53,25 +53,22 @@ impl Controller for Machines {
             },
             Step::waiting_for(Wake::Always),
         );
-        if cx.state.version() >= StateVersion::FLEET {
-            // Groups that share an entry also share its `max`, so each group gets only what the earlier groups have left.
-            let mut rooms =
-                BTreeMap::from_iter(self.0.iter().map(|(key, limits)| (key, limits.max)));
-            for machine in Record::<Machine>::list(cx.state, "") {
-                if let Some(room) =
-                    setting_of(&self.0, &machine.data.group).and_then(|(key, _)| rooms.get_mut(key))
-                {
-                    *room = room.saturating_sub(1);
-                }
+        // Groups that share an entry also share its `max`, so each group gets only what the earlier groups have left.
+        let mut rooms = BTreeMap::from_iter(self.0.iter().map(|(key, limits)| (key, limits.max)));
+        for machine in Record::<Machine>::list(cx.state, "") {
+            if let Some(room) =
+                setting_of(&self.0, &machine.data.group).and_then(|(key, _)| rooms.get_mut(key))
+            {
+                *room = room.saturating_sub(1);
             }
-            for scaled in Scaled::all(cx.state) {
-                let entry = setting_of(&self.0, &scaled.name);
-                let policy =
-                    entry.map(|(key, limits)| Policy::of(cx.state, &scaled, *limits, rooms[key]));
-                let created = reconcile(&cx, &scaled, policy, &mut step);
-                if let Some(room) = entry.and_then(|(key, _)| rooms.get_mut(key)) {
-                    *room -= created;
-                }
+        }
+        for scaled in Scaled::all(cx.state) {
+            let entry = setting_of(&self.0, &scaled.name);
+            let policy =
+                entry.map(|(key, limits)| Policy::of(cx.state, &scaled, *limits, rooms[key]));
+            let created = reconcile(&cx, &scaled, policy, &mut step);
+            if let Some(room) = entry.and_then(|(key, _)| rooms.get_mut(key)) {
+                *room -= created;
             }
         }
         step

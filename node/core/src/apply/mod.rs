@@ -42,7 +42,6 @@ use crate::command::{Applied, Change, Command, Entry, Item, NewTask, Outcome, Re
 use crate::events::Event;
 use crate::state::{NodeRecord, State};
 use crate::time::Millis;
-use crate::version::StateVersion;
 
 /// How long a request id is retained for deduplication. This is longer than any caller keeps retrying.
 pub(crate) const REQUEST_KEPT_MS: u64 = 5 * 60 * 1000;
@@ -362,11 +361,6 @@ impl Applier<'_> {
         self.events.append(&mut trial.events);
         *self.state = next;
         Ok(reply)
-    }
-
-    /// Whether older commands have the effects that [`StateVersion::RESILIENCE`] adds. Before it, all replicas must apply them as an older node does.
-    fn is_resilient(&self) -> bool {
-        self.state.version() >= StateVersion::RESILIENCE
     }
 
     fn touch(&mut self, change: Change) {

@@ -6,8 +6,9 @@ use quorate_bugs::{Bug, is_seeded};
 use super::Applier;
 use crate::command::{Change, Joining, NodeChange, NodeRejection, Rejection, Reply};
 use crate::ids::NodeId;
+use crate::migrate::Rule;
 use crate::state::{Invitation, NodeRecord};
-use crate::version::{Outdated, Raise, StateVersion};
+use crate::version::{Outdated, Raise};
 
 impl Applier<'_> {
     pub(super) fn record_node(&mut self, new: NodeRecord) -> Result<Reply, Rejection> {
@@ -44,7 +45,7 @@ impl Applier<'_> {
         let needs = raise.to;
         for node in raise.members.iter().copied() {
             let record = self.state.node(node);
-            let knows = record.map_or(StateVersion::FIRST, |record| record.state_version);
+            let knows = record.map(|it| it.state_version).unwrap_or_default();
             if knows < needs && !is_seeded(Bug::RaisedTooEarly) {
                 return Err(Outdated { node, knows, needs }.into());
             }
@@ -52,9 +53,9 @@ impl Applier<'_> {
         if let Some(marker) = crate::migrate::begin(self.state, needs) {
             self.state.table.transact(&marker)?;
         }
-        let was_resilient = self.is_resilient();
+        let was_resilient = self.state.follows(Rule::Resilience);
         self.state.version = self.state.version.max(needs);
-        if self.is_resilient() && !was_resilient {
+        if self.state.follows(Rule::Resilience) && !was_resilient {
             self.distrust_unreachable_volumes();
         }
         Ok(Reply::Done)

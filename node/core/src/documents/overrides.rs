@@ -91,16 +91,6 @@ impl Overrides {
             .filter(|mib| *mib > 0)
     }
 
-    /// Whether a node of the first release would read them differently: it knows neither units nor environment files.
-    #[must_use]
-    pub fn changes_meaning_between_releases(&self) -> bool {
-        let has_unit = |size: &Option<String>| {
-            size.as_deref()
-                .is_some_and(|text| text.contains(char::is_alphabetic))
-        };
-        self.has_environment_files() || has_unit(&self.cpu) || has_unit(&self.memory)
-    }
-
     /// Whether any container gets another command.
     #[must_use]
     pub fn has_command(&self) -> bool {

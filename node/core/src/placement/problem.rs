@@ -6,13 +6,13 @@ use super::ImagePlatforms;
 use crate::documents::definition::features::S3_CAPABILITY;
 use crate::documents::{Launch, NetworkMode, Overrides, PortSpec};
 use crate::ids::{ClusterName, InstanceId};
+use crate::migrate::Rule;
 use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
 use crate::placement::{Constraint, Refusal, Rules};
 use crate::state::{
     COPIES_CAPABILITY, DataHome, HostPort, Instance, InstanceStatus, PathNeed, State,
     TaskDefinition, VolumeBlock,
 };
-use crate::version::StateVersion;
 
 /// A placement problem: `count` tasks of one kind, in one cluster.
 #[derive(Clone, Copy, Debug)]
@@ -152,9 +152,7 @@ impl Need {
         };
         need.fargate_host = Some(state.fargate_host(cluster))
             .filter(|host| host != cluster && definition.features().is_confined);
-        if definition.spec.network_mode == NetworkMode::Awsvpc
-            && state.version() >= StateVersion::NETWORK
-        {
+        if definition.spec.network_mode == NetworkMode::Awsvpc && state.follows(Rule::TaskNetwork) {
             let network = NetworkNeed::of(
                 state,
                 need.fargate_host.as_ref().unwrap_or(cluster),

@@ -14,7 +14,6 @@ use crate::command::Command;
 use crate::ids::{ClusterName, InstanceId};
 use crate::state::{Instance, InstanceStatus, State, StopCode, Task};
 use crate::time::Millis;
-use crate::version::StateVersion;
 
 /// Above this share of silent instances, the control plane or its network is the likelier fault.
 const SILENT_PERCENT_MAX: usize = 55;
@@ -131,7 +130,7 @@ pub(super) fn due_commands(
         let silence_ms = liveness.silence_ms(&instance.id);
         let is_overdue = silence_ms >= policy.lost_after_ms && has_tasks_to_lose(state, instance);
         if is_overdue && !protected.contains(&instance.id) {
-            return Some(loss(state, instance, None));
+            return Some(loss(instance, None));
         }
         if instance.connected && silence_ms >= policy.silent_after_ms {
             return Some(Command::Disconnect {
@@ -142,7 +141,7 @@ pub(super) fn due_commands(
         // Only a connected agent can say that the runtime is still down.
         let since = instance.runtime_outage.as_ref()?.since;
         let is_due = instance.connected && now.since_ms(since) >= policy.lost_after_ms;
-        (is_due && has_tasks_to_lose(state, instance)).then(|| loss(state, instance, Some(since)))
+        (is_due && has_tasks_to_lose(state, instance)).then(|| loss(instance, Some(since)))
     };
     let mut commands: Vec<Command> = registered(state).filter_map(command_for).collect();
     if let Some(limit_ms) = policy
@@ -211,16 +210,11 @@ fn give_up(state: &State, task: &Task, lost_before: Millis) -> Option<Command> {
     })
 }
 
-/// The command that marks an instance's tasks as lost. A cluster that still has an older node must give the tasks up instead.
-fn loss(state: &State, lost: &Instance, outage_since: Option<Millis>) -> Command {
-    let (instance, session) = (lost.id, lost.session);
-    match outage_since {
-        _ if state.version() >= StateVersion::RESILIENCE => Command::MarkTasksLost {
-            instance,
-            session,
-            outage_since,
-        },
-        Some(since) => Command::EvictTasks { instance, since },
-        None => Command::LoseInstance { instance, session },
+/// The command that marks an instance's tasks as lost.
+fn loss(lost: &Instance, outage_since: Option<Millis>) -> Command {
+    Command::MarkTasksLost {
+        instance: lost.id,
+        session: lost.session,
+        outage_since,
     }
 }

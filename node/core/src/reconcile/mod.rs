@@ -126,5 +126,3 @@ pub fn reconcile(
     due_commands.extend(instances::suspicions(state, liveness, policy, now));
     due_commands
 }
-
-// Aliases for the names that the first release used.

@@ -5,7 +5,6 @@
 
 use super::Policy;
 use super::services::{apply_locally, room};
-use crate::StateVersion;
 use crate::apply::start_in_view;
 use crate::command::{Command, NewTask, QueueStep, TaskDemand};
 use crate::documents::{Launch, Overrides};
@@ -91,8 +90,7 @@ fn plan_queue(
     }
     let examined = &waiting[..waiting.len() - rest.len()];
     let overdue = examined.iter().filter(|it| {
-        state.version() >= StateVersion::CLIENTS
-            && now.since_ms(it.created_at) >= policy.queue_timeout_ms
+        now.since_ms(it.created_at) >= policy.queue_timeout_ms
             && tasks.iter().all(|placed| placed.id != it.new.id)
     });
     let expired = overdue.take(TASKS_PER_STEP).map(|it| expiry(it)).collect();

@@ -44,7 +44,7 @@ impl NodeRecord {
             peer_address: String::new(),
             api_address: String::new(),
             version: String::new(),
-            state_version: StateVersion::FIRST,
+            state_version: StateVersion::default(),
             recorded_at: now,
             invitation: None,
             votes_anyway: false,

@@ -62,9 +62,7 @@ pub(crate) async fn run(args: AuditArgs, client_args: &ClientArgs) -> Result<(),
         missing => {
             let nodes: Vec<_> = missing.iter().map(u64::to_string).collect();
             let what = format!("the lines of these nodes are missing: {}", nodes.join(", "));
-            Err(Failure::new(Exit::Failed, what).next(
-                "`quorate status` shows which nodes answer; an older release cannot be searched",
-            ))
+            Err(Failure::new(Exit::Failed, what).next("`quorate status` shows which nodes answer"))
         }
     }
 }

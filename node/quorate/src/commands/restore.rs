@@ -117,7 +117,7 @@ fn not_restored(exit: Exit) -> Failure {
 fn refused(error: RestoreError) -> Failure {
     let exit = match &error {
         RestoreError::Open { .. } => Exit::NotFound,
-        RestoreError::NoAddress { .. } | RestoreError::TooOldForDrill => Exit::Usage,
+        RestoreError::NoAddress { .. } => Exit::Usage,
         RestoreError::NotEmpty { .. } | RestoreError::Directory { .. } => Exit::DataDir,
         RestoreError::Backup { .. } | RestoreError::Write(_) => Exit::Failed,
     };

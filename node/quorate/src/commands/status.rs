@@ -24,7 +24,7 @@ pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Fai
         return Err(failure.next(advice(&nodes)));
     }
     let clusters = cluster::describe_all(&client).await?.value.clusters;
-    // Nodes of the first release lack the operation, and a key may lack the right.
+    // A key may lack the right.
     let security = security::describe(&client).await.ok();
     let attention = client
         .call_quorate("DescribeAttention", json!({}))

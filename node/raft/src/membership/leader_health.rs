@@ -64,7 +64,7 @@ impl Checks {
             );
             metrics::counter!("quorate_leader_gave_way_total").increment(1);
             // If the transfer fails, later checks trigger it again.
-            let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(Some(next))).await;
+            let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(|node| node == next)).await;
         }
     }
 }

@@ -62,8 +62,10 @@ impl Watch {
         let led_at = led_at.and_then(|ago| Instant::now().checked_sub(ago));
         self.led_at = led_at.map_or(self.led_at, |at| at.max(self.led_at));
         let leadership = shared.leadership.borrow().clone();
-        if leadership.is_me && self.led_at.elapsed() >= UNCERTAIN_AFTER {
-            // Without a majority no node can serve the agents, so missing heartbeats mean nothing. Restart their timeouts.
+        let can_serve_agents =
+            self.led_at.elapsed() < UNCERTAIN_AFTER && shared.view.state().has_base_version();
+        if leadership.is_me && !can_serve_agents {
+            // Missing heartbeats mean nothing while no node can serve the agents, so restart their timeouts.
             shared.heartbeats.begin(leadership.term, Instant::now());
         }
         let found = if self.led_at.elapsed() < TIMEOUT {

@@ -15,7 +15,6 @@ use quorate_core::members::{self, Members, Step};
 use quorate_core::{Command, Item, State};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
-use tonic::Code;
 
 use crate::entropy;
 use crate::node::Consensus;
@@ -49,9 +48,7 @@ impl Consensus {
         let others = others.filter(|one| one.node != shared.me.node && seen.contains(&one.node));
         let asked = others.map(async |member| {
             let answer = shared.submitter.calls.vitals(&member, SILENT_AFTER).await;
-            // `Unimplemented` comes from an older release, and still proves that the node is reachable.
-            let is_silent = answer.is_err_and(|status| status.code() != Code::Unimplemented);
-            is_silent.then_some(member.node)
+            answer.is_err().then_some(member.node)
         });
         let silent = join_all(asked).await;
         let mut members = shared.members();
@@ -225,8 +222,8 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
     tracing::info!(?step, "changing the membership");
     let ids = |nodes: BTreeSet<NodeId>| nodes.into_iter().map(|node| node.0).collect();
     match step {
-        Step::HandOver(successor) => {
-            shared.hand_over(Some(successor)).await;
+        Step::HandOver(successors) => {
+            shared.hand_over(|node| successors.contains(&node)).await;
             Ok(())
         }
         Step::Vote(voters) => shared.change_voters(&stored, ids(voters)).await,

@@ -12,9 +12,9 @@ use crate::node::Consensus;
 use crate::proposals::Origin;
 use crate::shared::Shared;
 
-/// How long to wait for the first version raise. Founders that start together record themselves much sooner.
-const FIRST_VERSION_WAIT: Duration = Duration::from_secs(2);
-const FIRST_VERSION_POLL: Duration = Duration::from_millis(20);
+/// How long to wait for the base version. Nodes that start together record themselves much sooner.
+const BASE_VERSION_WAIT: Duration = Duration::from_secs(5);
+const BASE_VERSION_POLL: Duration = Duration::from_millis(20);
 
 /// On the leader: raises the state version if that is due. A failure is retried at the next tick.
 pub(crate) async fn raise(shared: &Shared) {
@@ -38,7 +38,7 @@ pub(crate) async fn raise(shared: &Shared) {
         .propose(
             Origin::Cluster,
             vec![item.encode()],
-            StateVersion::FIRST,
+            StateVersion::default(),
             Instant::now() + TICK,
         )
         .await;
@@ -54,25 +54,16 @@ pub(crate) async fn raise(shared: &Shared) {
 }
 
 impl Consensus {
-    /// Waits a few seconds at most for a new cluster to raise its state version, so that its first writes are not rejected. A
-    /// cluster starts at the first version, and raises it once every founder has recorded which version it supports. Does not
-    /// wait if a member supports only the first version.
-    pub async fn await_first_version(&self, deadline: Instant) {
-        let is_settled = || {
-            let state = self.state();
-            state.version() > StateVersion::FIRST
-                || state
-                    .present_nodes()
-                    .any(|node| node.state_version == StateVersion::FIRST)
-        };
+    /// Waits a few seconds at most for the state to reach [`StateVersion::BASE`], below which writes are rejected. A new cluster, or
+    /// one of an older release, gets there once its members have recorded which version they support.
+    pub async fn await_base_version(&self, deadline: Instant) {
         let waiting = async {
-            while !is_settled() {
+            while !self.state().has_base_version() {
                 raise(&self.shared).await;
-                tokio::time::sleep(FIRST_VERSION_POLL).await;
+                tokio::time::sleep(BASE_VERSION_POLL).await;
             }
         };
-        // A founder that has not started yet keeps the version where it is.
-        let _ = tokio::time::timeout_at(deadline.min(Instant::now() + FIRST_VERSION_WAIT), waiting)
-            .await;
+        let deadline = deadline.min(Instant::now() + BASE_VERSION_WAIT);
+        let _ = tokio::time::timeout_at(deadline, waiting).await;
     }
 }

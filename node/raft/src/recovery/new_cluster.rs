@@ -167,9 +167,11 @@ fn first_entry(options: &BootstrapOptions<'_>, last: LogId) -> Entry {
     let others = state.present_nodes().filter(|other| other.node != me);
     let removals =
         others.map(|other| Command::ChangeNode(Box::new(NodeChange::Remove { node: other.node })));
-    let replaced = quorate_core::superseded::record(state, options.replaces)
-        .filter(|_| !options.replaces.is_empty());
-    let commands = removals
+    let replaced =
+        (!options.replaces.is_empty()).then(|| quorate_core::superseded::record(options.replaces));
+    let commands = quorate_core::migrate::raise_to_base(state)
+        .into_iter()
+        .chain(removals)
         .chain(replaced)
         .chain(options.commands.iter().cloned());
     let items = commands.map(|command| Item {

@@ -139,7 +139,8 @@ impl Cluster {
         for (node, listener) in listeners.into_iter().filter(|(node, _)| *node != absent) {
             cluster.run_on(node, listener).await;
         }
-        cluster.leader().await;
+        let leader = cluster.leader().await;
+        cluster.on(leader).await_base_version(deadline()).await;
         cluster
     }
 

@@ -38,6 +38,7 @@ async fn node(dir: &Path) -> Consensus {
     config.entries_kept = 5;
     let consensus = start(config).await.unwrap();
     eventually("a leader", || consensus.leadership().borrow().is_me).await;
+    consensus.await_base_version(deadline()).await;
     consensus
 }
 

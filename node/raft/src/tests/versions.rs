@@ -7,10 +7,10 @@ use quorate_core::version::{Raise, StateVersion};
 use quorate_core::{Entry, Item, Millis};
 use tonic::Code;
 
-use super::cluster::{Cluster, TIMEOUT};
+use super::cluster::{Cluster, TIMEOUT, create, deadline, eventually};
 use crate::storage::state_version;
 use crate::types::Command;
-use crate::{EngineKind, StartError, StopReason, WireVersions};
+use crate::{EngineKind, ProposeError, StartError, StopReason, WireVersions};
 
 const TO_COME: StateVersion = StateVersion(StateVersion::NEWEST.0 + 1);
 
@@ -90,7 +90,7 @@ async fn a_version_that_a_program_does_not_know_stops_it() {
 async fn a_disk_whose_state_has_gone_on_is_refused() {
     let mut cluster = Cluster::start(1, EngineKind::Sled).await;
     let log = cluster.on(1).shared.log.clone();
-    state_version::note(&log, StateVersion::FIRST, TO_COME)
+    state_version::note(&log, StateVersion::default(), TO_COME)
         .await
         .unwrap();
     cluster.stop(1).await;
@@ -101,4 +101,35 @@ async fn a_disk_whose_state_has_gone_on_is_refused() {
         matches!(error, StartError::StateTooNew { found: TO_COME, .. }),
         "{error}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn agents_are_not_silent_while_an_old_node_holds_the_version_back() {
+    let mut cluster = Cluster::start_with(3, EngineKind::Segments, |config| {
+        config.knows = StateVersion(15);
+    })
+    .await;
+    let leader = cluster.on(cluster.leader().await);
+    let write = leader.submit(vec![create("early", 1)], deadline()).await;
+    assert!(matches!(write, Err(ProposeError::TooEarly(_))), "{write:?}");
+    let mut last_ms = 0;
+    eventually("the timeouts of agents begin again", || {
+        let office_ms = leader.heard().office_ms;
+        office_ms < std::mem::replace(&mut last_ms, office_ms)
+    })
+    .await;
+
+    cluster.adjust(|_| ());
+    for node in 1..=3 {
+        cluster.stop(node).await;
+    }
+    for node in 1..=3 {
+        cluster.restart(node).await;
+    }
+    eventually("the base version", || {
+        (1..=3).all(|node| cluster.on(node).state().has_base_version())
+    })
+    .await;
+    cluster.write(1, "late", 2).await;
+    cluster.end().await;
 }

@@ -101,10 +101,11 @@ impl Runner {
         let mut calls = Calls::default();
         let mut mint = entropy::mint();
         let mut failures = 0;
-        while let Ok(term) = leadership
-            .wait_for(|now| now.is_me)
-            .await
-            .map(|now| now.term)
+        while self.has_reached_base_version().await
+            && let Ok(term) = leadership
+                .wait_for(|now| now.is_me)
+                .await
+                .map(|now| now.term)
         {
             let trust = clock.check(term, self.wall(), Instant::now());
             let is_active = self.consensus.state().mode() == Mode::Active;
@@ -162,6 +163,13 @@ impl Runner {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Waits until the cluster takes writes. Returns false if the node stops first.
+    async fn has_reached_base_version(&self) -> bool {
+        let mut applied = self.consensus.applied();
+        let reached = applied.wait_for(|_| self.consensus.state().has_base_version());
+        reached.await.is_ok()
     }
 
     /// Runs a part of a pass of the controller `C`.

@@ -4,10 +4,10 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_core::State;
 use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::restoration::Mode;
 use quorate_core::snapshot::Digest;
-use quorate_core::{State, StateVersion};
 use quorate_proto::peer;
 use quorate_raft::{
     About, BackupError, BootstrapOptions, EngineKind, Member, NewClusterError, force_new_cluster,
@@ -114,9 +114,6 @@ pub enum RestoreError {
         /// The node's id.
         node: u64,
     },
-    /// The state cannot record that it is a drill.
-    #[error("the backup was made by the first release, and cannot be restored with --drill")]
-    TooOldForDrill,
     /// The new node cannot be written.
     #[error("could not write the new node's files")]
     Write(#[from] NewClusterError),
@@ -176,9 +173,6 @@ pub fn restore_state(
     let data_dir = &target.data_dir;
     let unusable = |source| target.unusable(source);
     target.check()?;
-    if is_drill && state.version() < StateVersion::WORKLOADS {
-        return Err(RestoreError::TooOldForDrill);
-    }
     let mut commands = first_commands(
         &state,
         if is_drill { Mode::Drill } else { Mode::Standby },

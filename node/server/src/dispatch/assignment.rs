@@ -10,7 +10,7 @@ use quorate_core::documents::{ContainerSpec, HealthCheck, NetworkMode, Overrides
 use quorate_core::ids::TaskId;
 use quorate_core::state::health::steady_ms;
 use quorate_core::state::{Confirmation, Container, PortBinding, Task};
-use quorate_core::{ArnScope, State, StateVersion};
+use quorate_core::{ArnScope, State};
 use quorate_proto::agent as wire;
 use quorate_resources::extensions::{self, Extensions};
 use quorate_resources::profile;
@@ -223,7 +223,6 @@ fn containers(
         .service
         .as_ref()
         .and_then(|member| state.revision(member.deployment));
-    let revision = revision.filter(|_| state.version() >= StateVersion::WORKLOADS);
     let connect = revision.and_then(|revision| revision.spec.balancing.connect.as_ref());
     let aliases = connect.map(|connect| {
         &*hosts
@@ -258,7 +257,9 @@ fn containers(
 /// Whether the task belongs to a project's service that has several replicas.
 fn is_one_of_several(state: &State, task: &Task) -> bool {
     let service = task.service_key().and_then(|key| state.service(&key));
-    state.profile_of(task).is_some() && service.is_some_and(|it| it.spec.desired_count > 1)
+    let definition = state.definition(&task.definition);
+    definition.is_some_and(|it| it.features().profile.is_some())
+        && service.is_some_and(|it| it.spec.desired_count > 1)
 }
 
 /// Lets the service's names lead to all of its replicas, instead of to the task itself.

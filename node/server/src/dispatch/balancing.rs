@@ -8,7 +8,7 @@ use quorate_core::command::{ProxyReport, Verdict};
 use quorate_core::documents::Document;
 use quorate_core::ids::{InstanceId, SessionId};
 use quorate_core::table::Row;
-use quorate_core::{Command, State, StateVersion};
+use quorate_core::{Command, State};
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
 use quorate_services::acm::ProxyCertificate;
@@ -136,9 +136,7 @@ pub(super) fn report(
     (id, session): (InstanceId, SessionId),
     given: wire::ProxyStatus,
 ) -> Option<Command> {
-    let instance = state
-        .instance(&id)
-        .filter(|_| state.version() >= StateVersion::BALANCING)?;
+    let instance = state.instance(&id)?;
     let recorded = instance.proxy.clone().unwrap_or_default();
     let awaited = || {
         state
@@ -174,7 +172,6 @@ pub(super) fn report(
         .verdicts
         .iter()
         .filter(|_| recorded.role == ProxyRole::Checker)
-        .filter(|it| !it.is_unreachable || state.version() >= StateVersion::CLAIMS)
         .take(VERDICTS_MAX);
     let verdicts: Vec<Verdict> = verdicts.map(verdict).collect();
     let confirms = awaited().any(|task| {

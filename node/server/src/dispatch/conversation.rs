@@ -139,7 +139,6 @@ fn last_message(ending: &EndReason) -> Option<Refused> {
         EndReason::Superseded => Code::Superseded,
         EndReason::Gone => Code::Inactive,
         EndReason::Lapsed
-        | EndReason::VersionReached
         | EndReason::Encrypted
         | EndReason::Uncommitted(_)
         | EndReason::Backlog => Code::Retry,
@@ -165,7 +164,6 @@ fn is_gone(ending: &EndReason) -> bool {
         | EndReason::Superseded
         | EndReason::Gone
         | EndReason::Lapsed
-        | EndReason::VersionReached
         | EndReason::Encrypted => false,
     }
 }

@@ -7,9 +7,11 @@ use quorate_services::security::has_key;
 use quorate_core::documents::{Capacity, Document};
 use quorate_core::ids::{ClusterName, InstanceId, SessionId};
 use quorate_core::network::PROBLEM_ATTRIBUTE;
+use quorate_core::version;
 use quorate_core::{Command, Rejection, Reply, StateVersion};
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::{Refused, Register};
+use quorate_raft::Consensus;
 use quorate_raft::ProposeError;
 use tokio::time::{Instant, timeout_at};
 
@@ -31,8 +33,6 @@ pub(super) struct Enrolled {
     pub(super) accepts_pieces: bool,
     /// Only an agent with a certificate gets secrets and credentials.
     pub(super) is_certified: bool,
-    /// The state version that the agent's network offer or claim needs, if the cluster lacks it. The agent registers again when the cluster has it.
-    pub(super) awaited_version: Option<StateVersion>,
     pub(super) has_claim: bool,
     /// The round-trip time that the agent last reported.
     pub(super) round_trip_ms: u64,
@@ -46,6 +46,8 @@ pub(super) async fn enrol(
     mut register: Register,
     key: Option<&str>,
 ) -> Result<Enrolled, Refused> {
+    let deadline = Instant::now() + ENROL_TIMEOUT;
+    await_base_version(&dispatcher.consensus, deadline).await?;
     identity::check_not_superseded(dispatcher, &register.superseded)?;
     identity::check_not_founded_again(dispatcher, &register.raft_cluster_id)?;
     let (accepts_pieces, offer) = (register.accepts_pieces, register.network.take());
@@ -56,44 +58,27 @@ pub(super) async fn enrol(
     let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
     identity::check_not_drill(&new, key, &dispatcher.consensus.state())?;
-    let deadline = Instant::now() + ENROL_TIMEOUT;
     let repeated = removals::repeat(&shown, &dispatcher.consensus.state(), &dispatcher.keychain);
     commit_any(dispatcher, repeated, deadline).await?;
     identity::bind(&mut new, key, &dispatcher.consensus.state())?;
-    // A node that is behind must not leave out the claim, and so let a clone in.
-    if claim.is_some() && dispatcher.consensus.state().version() < StateVersion::CLAIMS {
-        // Otherwise the first agents of a new cluster would have to register twice.
-        dispatcher.consensus.await_first_version(deadline).await;
-        let caught_up = dispatcher.consensus.barrier(deadline).await;
-        caught_up.map_err(|error| refused(Code::Retry, error.to_string()))?;
-    }
     let state = dispatcher.consensus.state();
     network::admit(&mut new, offer.as_ref(), dispatcher.network, &state);
-    let awaits_network_version = offer.is_some() && state.version() < StateVersion::NETWORK;
     if let Some(problem) = new
         .attributes
         .get(PROBLEM_ATTRIBUTE)
         .filter(|_| offer.is_some_and(|offer| offer.is_required))
     {
-        return Err(refused(
-            if awaits_network_version {
-                Code::Retry
-            } else {
-                Code::Invalid
-            },
-            problem,
-        ));
+        return Err(refused(Code::Invalid, problem));
     }
     if claim.is_none() {
         claims::check_unclaimed(&state, new.id)?;
     }
-    let awaits_claims = claim.is_some() && state.version() < StateVersion::CLAIMS;
     let command = match &claim {
-        Some(claim) if !awaits_claims || claim.is_duplicate => Command::ClaimInstance {
+        Some(claim) => Command::ClaimInstance {
             claim: Box::new(claims::parse(claim, &new)),
             new: Box::new(new.clone()),
         },
-        _ => Command::RegisterInstance(Box::new(new.clone())),
+        None => Command::RegisterInstance(Box::new(new.clone())),
     };
     let (id, incarnation) = commit(dispatcher, command, new.id, deadline).await?;
     // This node may have been behind when it checked first.
@@ -102,9 +87,6 @@ pub(super) async fn enrol(
     commit_any(dispatcher, Vec::from_iter(activation), deadline).await?;
     Ok(Enrolled {
         is_certified: key.is_some(),
-        awaited_version: awaits_network_version
-            .then_some(StateVersion::NETWORK)
-            .or(awaits_claims.then_some(StateVersion::CLAIMS)),
         has_claim: claim.is_some(),
         removals_proof: shown.proof,
         round_trip_ms,
@@ -114,6 +96,19 @@ pub(super) async fn enrol(
         incarnation,
         accepts_pieces,
     })
+}
+
+/// Refuses agents until the state has the base version. A node whose state is older may be far behind, so it catches up first.
+async fn await_base_version(consensus: &Consensus, deadline: Instant) -> Result<(), Refused> {
+    if consensus.state().has_base_version() {
+        return Ok(());
+    }
+    consensus.await_base_version(deadline).await;
+    version::admit(&consensus.state(), StateVersion::BASE)
+        .map_err(|why| refused(Code::Retry, why.to_string()))?;
+    let caught_up = consensus.barrier(deadline).await;
+    caught_up.map_err(|error| refused(Code::Retry, error.to_string()))?;
+    Ok(())
 }
 
 /// Commits commands that any agent's registration may cause. A rejection means that another registration was first.

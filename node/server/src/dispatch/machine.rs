@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::ids::{InstanceId, SessionId};
 use quorate_core::state::{CopyStatus, FoundCopy, Instance, VolumeCopy, VolumeReport};
-use quorate_core::{Command, State, StateVersion};
+use quorate_core::{Command, State};
 use quorate_proto::agent as wire;
 use quorate_resources::copy_mark::CopyMark;
 
@@ -21,10 +21,6 @@ const COPIES_MAX: usize = 500;
 /// An instance, and its agent's session.
 type Reporter = (InstanceId, SessionId);
 
-fn reporting(state: &State, id: InstanceId, since: StateVersion) -> Option<&Instance> {
-    state.instance(&id).filter(|_| state.version() >= since)
-}
-
 fn text(reported: &str) -> Option<String> {
     (!reported.is_empty()).then(|| cut(reported, TEXT_MAX_CHARS))
 }
@@ -34,7 +30,7 @@ pub(super) fn runtime_health(
     (instance, session): Reporter,
     error: &str,
 ) -> Option<Command> {
-    let known = reporting(state, instance, StateVersion::WORKLOADS)?;
+    let known = state.instance(&instance)?;
     (known.runtime_outage.is_none() != error.is_empty()).then(|| Command::SetRuntimeHealth {
         instance,
         session,
@@ -47,9 +43,7 @@ pub(super) fn machine_health(
     (instance, session): Reporter,
     reported: &wire::MachineHealth,
 ) -> Option<Command> {
-    let known = reporting(state, instance, StateVersion::RESILIENCE)?
-        .health
-        .as_deref();
+    let known = state.instance(&instance)?.health.as_deref();
     let (problem, warning) = (text(&reported.problem), text(&reported.warning));
     let is_known = known.and_then(|it| Some(&it.problem.as_ref()?.cause)) == problem.as_ref()
         && known.and_then(|it| it.warning.as_ref()) == warning.as_ref();
@@ -82,20 +76,10 @@ pub(super) fn volumes(
     (instance, session): Reporter,
     reported: &wire::VolumeReport,
 ) -> Option<Command> {
-    let known = reporting(state, instance, StateVersion::RESILIENCE)?;
-    let has_marks = state.version() >= StateVersion::RESTORES;
-    // A restored cluster raises its version within seconds, and its first report must have the marks.
-    if known.awaits_volume_report && !has_marks {
-        return None;
-    }
-    let has_seeds = state.version() >= StateVersion::PROJECTS;
+    let known = state.instance(&instance)?;
     let copy = |copy: &wire::VolumeCopy| FoundCopy {
-        seed: copy
-            .seed
-            .as_ref()
-            .filter(|_| has_seeds)
-            .map(|it| cut(it, TEXT_MAX_CHARS)),
-        mark: copy.mark.filter(|_| has_marks).map(|it| CopyMark {
+        seed: copy.seed.as_ref().map(|it| cut(it, TEXT_MAX_CHARS)),
+        mark: copy.mark.map(|it| CopyMark {
             epoch: it.epoch,
             is_superseded: it.is_superseded,
             is_written: it.is_written,
@@ -121,7 +105,8 @@ pub(super) fn volumes(
 }
 
 pub(super) fn volume_orders(state: &State, instance: InstanceId) -> Option<wire::VolumeOrders> {
-    let instance = reporting(state, instance, StateVersion::RESILIENCE)
+    let instance = state
+        .instance(&instance)
         .filter(|one| one.knows_generations())?;
     let copies = || instance.volume_copies.iter();
     let names = copies()

@@ -7,7 +7,7 @@ use quorate_core::command::NewInstance;
 use quorate_core::ids::{InstanceId, TaskId};
 use quorate_core::network::{NetworkOffer, NetworkSettings, PROBLEM_ATTRIBUTE, SUBNET_ATTRIBUTE};
 use quorate_core::state::{DesiredStatus, Instance, InstanceStatus, Task, TaskStatus};
-use quorate_core::{Millis, State, StateVersion};
+use quorate_core::{Millis, State};
 use quorate_proto::agent as wire;
 use quorate_resources::elbv2::{CLIENT_ADDRESS_ATTRIBUTE, CLIENT_ADDRESS_CAPABILITY, TargetGroup};
 use quorate_resources::sites::KEY_ATTRIBUTE;
@@ -49,9 +49,6 @@ pub(super) fn admit(
             "task-network-range {} overlaps {route}, which this machine uses; set another range on every node",
             settings.range
         ),
-        None if state.version() < StateVersion::NETWORK => {
-            "not every node is upgraded yet".to_owned()
-        }
         None if is_key_taken && state.encrypts_network() => KEY_TAKEN.to_owned(),
         None if state.encrypts_network() && !new.attributes.contains_key(KEY_ATTRIBUTE) => {
             NO_WIREGUARD.to_owned()

@@ -19,6 +19,7 @@ use quorate_aws::input::Input;
 use quorate_core::history::At;
 use quorate_core::ids::RequestId;
 use quorate_core::table::TransactionError;
+use quorate_core::version::{self, StateVersion};
 use quorate_core::{ArnScope, Command, Item, Policy, Rejection, Reply, State};
 use quorate_proto::peer::BackupStatus;
 use quorate_raft::Consensus;
@@ -432,7 +433,12 @@ impl Executor {
         let term = self.consensus.leadership().borrow().term;
         if self.caught_up_term.load(Ordering::Acquire) < term {
             self.confirm(term, deadline).await?;
-            self.consensus.await_first_version(deadline).await;
+            self.consensus.await_base_version(deadline).await;
+            // If an older node holds the version back, calls go on, so that a refusal names that node and an operator can remove it.
+            let admitted = version::admit(&self.consensus.state(), StateVersion::BASE);
+            if admitted.is_err_and(|why| why.held_back_by.is_empty()) {
+                return Err(RetryReason::NotLeader);
+            }
             self.caught_up_term.fetch_max(term, Ordering::AcqRel);
         }
         Ok(term)

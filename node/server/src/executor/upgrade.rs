@@ -60,7 +60,7 @@ pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> B
                 .is_some_and(|reported| reported.role == "LEADER");
             let is_reachable = reported.is_some();
             let runs = reported.map(|reported| {
-                let knows = StateVersion(reported.state_version).max(StateVersion::FIRST);
+                let knows = StateVersion(reported.state_version).max(StateVersion::default());
                 (reported.version, knows)
             });
             let (program, knows) = runs.or(recorded).unzip();

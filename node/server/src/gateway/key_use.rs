@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use quorate_core::StateVersion;
 use quorate_services::admin::key_times::{KEYS_MAX, is_use_news};
 use serde_json::json;
 use tokio::time::sleep;
@@ -38,9 +37,7 @@ impl Gateway {
             sleep(RECORD_EVERY).await;
             let mut used = std::mem::take(&mut *self.used_keys.0.write());
             let (state, now) = (self.consensus.state(), self.consensus.clock().wall());
-            used.retain(|id| {
-                state.version() >= StateVersion::RESILIENCE && is_use_news(&state, id, now)
-            });
+            used.retain(|id| is_use_news(&state, id, now));
             drop(state);
             if !used.is_empty() {
                 let input = json!({"accessKeyIds": used});

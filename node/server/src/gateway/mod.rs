@@ -22,7 +22,7 @@ use std::time::Duration;
 use quorate_aws::exception::{self, Exception};
 use quorate_aws::sigv4::SessionScope;
 use quorate_core::state::KeyStatus;
-use quorate_core::{ArnScope, Policy, StateVersion, version};
+use quorate_core::{ArnScope, Policy, version};
 use quorate_proto::peer::relay_server::RelayServer;
 use quorate_raft::{Consensus, Handshake, Leaderless};
 use quorate_services::account_aliases::AccountAliases;
@@ -247,10 +247,10 @@ impl Gateway {
         call: &Call,
     ) -> Result<(), Exception> {
         let refusal = || {
-            let why = version::admit(&self.consensus.state(), operation.since).err();
+            let why = version::admit(&self.consensus.state(), operation.since?).err();
             why.filter(|why| !why.held_back_by.is_empty())
         };
-        if operation.since == StateVersion::FIRST || refusal().is_none() {
+        if refusal().is_none() {
             return Ok(());
         }
         self.barrier(call.deadline).await?;

@@ -134,5 +134,3 @@ fn service(api_service: ApiService, timeouts: Timeouts) -> Service {
         security,
     }
 }
-
-// Names of the first release.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::Item;
 use quorate_core::ids::InstanceId;
-use quorate_core::{Item, StateVersion, version};
 use quorate_logstore::{BlockBuilder, Line, check_block};
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{Block, Shipment, Source};
@@ -31,7 +31,6 @@ impl Monitor {
         instance: InstanceId,
         blocks: Vec<Block>,
     ) -> Result<(), Status> {
-        version::admit(&self.consensus.state(), StateVersion::MONITORING).map_err(unavailable)?;
         let (mut stored, now_ms, mut is_current) = (Vec::new(), self.now_ms(), false);
         for mut block in blocks {
             let (header, claimed) =

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use parking_lot::Mutex;
-use quorate_core::StateVersion;
 use quorate_core::ids::InstanceId;
 use quorate_proto::monitoring::node_monitoring_client::NodeMonitoringClient;
 use quorate_proto::monitoring::node_request::Kind;
@@ -269,7 +268,7 @@ impl Monitor {
             terminal,
             port: grant.port.into(),
             is_cancelled: false,
-            may_relay: self.consensus.state().version() >= StateVersion::SITES,
+            may_relay: true,
         };
         let (attached, session) = oneshot::channel();
         self.sessions.awaited.lock().insert(

@@ -299,6 +299,8 @@ mod tests {
         config.threads = Threads::Shared;
         let node = start(config).await.unwrap();
         node.leadership().wait_for(|now| now.is_me).await.unwrap();
+        node.await_base_version(Instant::now() + Duration::from_secs(60))
+            .await;
         let commands = [create_default(), define_web(), register(room)];
         let items = commands.into_iter().zip(1..).map(|(command, number)| Item {
             request: RequestId::from_u128(number),

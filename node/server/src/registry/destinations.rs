@@ -237,28 +237,26 @@ impl Registry {
         request: &Request,
     ) -> Result<Bytes, Exception> {
         let mut late = Vec::new();
-        if let Some(cluster) = self
+        let cluster = self
             .executor
-            .authorized(operation, request, listing::to_refresh)?
+            .authorized(operation, request, listing::to_refresh)?;
+        let names = Vec::from_iter(
+            Record::<Destination>::list(&self.consensus.state(), "").map(|it| it.key.id),
+        );
+        let listings = names.iter().map(|name| {
+            timeout(
+                CALL_LIMIT,
+                self.list_destination(name, Some(cluster.as_str())),
+            )
+        });
+        for (result, name) in futures::future::join_all(listings)
+            .await
+            .into_iter()
+            .zip(&names)
         {
-            let names = Vec::from_iter(
-                Record::<Destination>::list(&self.consensus.state(), "").map(|it| it.key.id),
-            );
-            let listings = names.iter().map(|name| {
-                timeout(
-                    CALL_LIMIT,
-                    self.list_destination(name, Some(cluster.as_str())),
-                )
-            });
-            for (result, name) in futures::future::join_all(listings)
-                .await
-                .into_iter()
-                .zip(&names)
-            {
-                match result {
-                    Ok(recorded) => recorded?,
-                    Err(_) => late.push(name.clone()),
-                }
+            match result {
+                Ok(recorded) => recorded?,
+                Err(_) => late.push(name.clone()),
             }
         }
         Ok(quorate_services::json_body(

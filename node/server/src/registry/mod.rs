@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use quorate_aws::exception::Exception;
 use quorate_blobstore::{BlobError, BlobStore};
-use quorate_core::{Item, State, StateVersion};
+use quorate_core::{Item, State};
 use quorate_raft::Consensus;
 use quorate_services::ecr::images::{self, BatchGet};
 use quorate_services::ecr::names::{ALIASES_MAX, is_known_host};
@@ -217,8 +217,7 @@ impl Registry {
             Ok(())
         };
         let settings = rows::settings(&state).data;
-        let has_room =
-            state.version() >= StateVersion::DELIVERY && settings.aliases.len() < ALIASES_MAX / 2;
+        let has_room = settings.aliases.len() < ALIASES_MAX / 2;
         let is_known = is_known_host(&state, self.executor.arn_scope(), called)
             || has_room && is_own() && self.commit(&Caller::default(), add_alias).await.is_ok();
         let own_address = || Some(state.node(self.consensus.node())?.api_address.clone());

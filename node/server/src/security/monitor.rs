@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_core::StateVersion;
 use quorate_raft::{Connect, Consensus};
 use quorate_services::security::Settings;
 use tokio::time::sleep;
@@ -126,7 +125,7 @@ impl Security {
         while !self.current().stored.requires_node_tls() {
             sleep(CHECK_EVERY).await;
             let members = consensus.status().members;
-            if consensus.state().version() < StateVersion::SECURITY || members.is_empty() {
+            if !consensus.state().has_base_version() || members.is_empty() {
                 continue;
             }
             for member in &members {

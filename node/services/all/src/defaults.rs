@@ -30,9 +30,7 @@ pub fn create(cx: &Context<'_>) -> Command {
     ec2::prefix_lists::put_defaults(cx, &mut changes);
     kms::put_defaults(cx, &mut changes);
     // In an upgraded cluster, the endpoints would redirect the calls of existing applications.
-    if cx.state.version() >= quorate_core::StateVersion::CLIENTS
-        && cx.state.tasks().next().is_none()
-    {
+    if cx.state.tasks().next().is_none() {
         quorate_services_identity::task_access::TaskAccess::put_defaults(cx.state, &mut changes);
     }
     changes.into_command()

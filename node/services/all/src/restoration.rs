@@ -6,7 +6,7 @@ use quorate_core::events::FleetEvent;
 use quorate_core::ids::InstanceId;
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::state::{InstanceStatus, StopCode};
-use quorate_core::{Command, Millis, State, StateVersion};
+use quorate_core::{Command, Millis, State};
 use quorate_resources::Empty;
 use quorate_resources::sites::NetworkConfiguration;
 use quorate_services_automation::automation::runs::{self, Run};
@@ -26,10 +26,6 @@ const REASON: &str = "the control plane was restored from an earlier state";
 /// have continued that work after the backup.
 #[must_use]
 pub fn first_commands(state: &State, mode: Mode, now: Millis) -> Vec<Command> {
-    // The first release had no table, no volumes, and no calls to the outside.
-    if state.version() < StateVersion::WORKLOADS {
-        return Vec::new();
-    }
     let restoration = next_restoration(state, mode, now);
     let mut changes = Changes::default();
     changes.put(&Record::upsert(state, Restoration::ROW_ID, restoration));

@@ -62,8 +62,8 @@ pub struct Operation {
     pub other_resources: &'static [&'static str],
     /// The operation's handler.
     pub handler: Handler,
-    /// For a write, the state version that the leader must know to execute it.
-    pub since: StateVersion,
+    /// For a write that the previous release lacks, the state version that the leader must know to execute it.
+    pub since: Option<StateVersion>,
     /// Whether the leader executes its calls one at a time, because concurrent ones would conflict on one row.
     pub is_serialized: bool,
     /// Set if the operation's resource is stored but has no effect. The text tells users what happens instead.
@@ -142,7 +142,7 @@ impl Operation {
             is_audited: matches!(handler, Handler::Write(..) | Handler::Membership(..)),
             is_point_in_time: false,
             handler,
-            since: StateVersion::FIRST,
+            since: None,
             is_serialized: false,
             without_effect: None,
             reads: |_| true,
@@ -161,7 +161,10 @@ impl Operation {
     }
 
     pub const fn since(self, since: StateVersion) -> Self {
-        Self { since, ..self }
+        Self {
+            since: Some(since),
+            ..self
+        }
     }
 
     /// Sets whether the operation is audited. Writes are audited by default. A read must be audited if it returns credentials,

@@ -10,7 +10,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::{ClusterName, Family};
 use quorate_core::state::{ServiceStatus, TaskDefinition};
 use quorate_core::table::{FAMILY, Row, RowKey, RowValue, SECRET, Transaction};
-use quorate_core::{Command, State, StateVersion};
+use quorate_core::{Command, State};
 use quorate_resources::{Resource as _, cloudmap, ec2, elbv2};
 use quorate_responses::project::{UPLOADS_PREFIX, repository_part};
 
@@ -61,7 +61,6 @@ pub fn home_cluster(cx: &Context<'_>) -> Option<ClusterName> {
 /// The owner of what the call creates.
 pub fn of_new(cx: &Context<'_>) -> Option<ClusterName> {
     match &cx.caller.context.owner {
-        _ if cx.state.version() < StateVersion::PROJECTS => None,
         Some(name) => name.parse().ok(),
         None => home_cluster(cx),
     }

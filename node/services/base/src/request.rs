@@ -159,15 +159,6 @@ pub fn derived_id(prefix: &str, seed: impl std::fmt::Display) -> String {
     )
 }
 
-/// If `is_used`, rejects the request until all nodes support `StateVersion::NOTIFICATIONS`. An older node would ignore the member.
-pub fn check_upgraded(state: &State, is_used: bool) -> Result<(), Exception> {
-    if is_used {
-        check_version(state, StateVersion::NOTIFICATIONS)
-    } else {
-        Ok(())
-    }
-}
-
 pub fn check_version(state: &State, needed: StateVersion) -> Result<(), Exception> {
     version::admit(state, needed).map_err(|early| Exception::invalid_parameter(early.to_string()))
 }

@@ -40,7 +40,6 @@ macro_rules! operation {
             $resource,
             $crate::typed::handler!(write, $handler),
         )
-        .since(quorate_core::StateVersion::WORKLOADS)
         .reading(|member| $crate::typed::reads(member, $handler))
     };
     ($service:expr, $kind:ident, $name:literal, $resource:literal, $handler:path) => {
@@ -51,7 +50,6 @@ macro_rules! operation {
             $resource,
             $crate::typed::handler!($kind, $handler),
         )
-        .since(quorate_core::StateVersion::WORKLOADS)
     };
 }
 pub use operation;

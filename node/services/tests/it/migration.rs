@@ -8,7 +8,7 @@ use super::*;
 
 /// A cluster of 0.3 with one instance on the task network.
 fn released() -> TestApi {
-    let mut api = TestApi::at_version(StateVersion::NEIGHBOURS);
+    let mut api = TestApi::at_version(StateVersion::BASE);
     api.register(&definition("awsvpc"));
     api.host(1, true);
     api

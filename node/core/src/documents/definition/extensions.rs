@@ -67,15 +67,6 @@ impl DefinitionSpec {
         Ok(())
     }
 
-    pub(crate) fn has_extensions(&self) -> bool {
-        !self.seed_images.is_empty()
-            || !self.multi_writer_volumes.is_empty()
-            || self
-                .containers
-                .iter()
-                .any(|it| it.docker_labels.contains_key(LABEL))
-    }
-
     /// The extensions of the first container, which also apply to the whole task.
     #[must_use]
     pub fn extensions(&self) -> Extensions {

@@ -207,13 +207,6 @@ impl Features {
             .collect()
     }
 
-    /// Whether nodes of the first release would send agents an incomplete assignment for this definition.
-    #[must_use]
-    pub fn needs_current_nodes(&self) -> bool {
-        let has_ranges = |one: &ContainerFeatures| !one.range_ports.is_empty();
-        !self.required_attributes.is_empty() || self.containers.iter().any(has_ranges)
-    }
-
     fn read_container(&mut self, container: &Map<String, Value>) -> ContainerFeatures {
         self.refuse_first(container, UNSUPPORTED_CONTAINER_MEMBERS);
         let resources = items(container.get("resourceRequirements")).iter();
@@ -515,7 +508,8 @@ mod tests {
                 "interactive": false, "repositoryCredentials": {"credentialsParameter": ""},
             }]}),
         );
-        assert!(!found.needs_current_nodes(), "{found:?}");
+        assert!(found.required_attributes.is_empty(), "{found:?}");
+        assert!(found.containers[0].range_ports.is_empty(), "{found:?}");
         assert_eq!(
             (found.unsupported, found.containers[0].json.as_str()),
             (None, "")

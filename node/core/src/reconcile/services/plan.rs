@@ -13,7 +13,6 @@ use crate::mint::IdGenerator;
 use crate::state::health::STEADY_MS;
 use crate::state::{RebalanceNeed, Topic};
 use crate::time::Millis;
-use crate::version::StateVersion;
 
 /// As in ECS, an event is not repeated within six hours, unless its cause changed.
 const REPEAT_EVENT_MS: u64 = 6 * 60 * 60 * 1000;
@@ -183,9 +182,8 @@ impl Plan {
             seen_changes: service.changes,
             seen_losses: service.losses,
             lost: Vec::new(),
-            healthy_after_ms: Some(service_view.policy.healthy_after_ms).filter(|ms| {
-                *ms != STEADY_MS && service_view.state.version() >= StateVersion::WORKLOADS
-            }),
+            healthy_after_ms: Some(service_view.policy.healthy_after_ms)
+                .filter(|ms| *ms != STEADY_MS),
             start: self.start,
             stop: self.stop,
             wait: self.wait,

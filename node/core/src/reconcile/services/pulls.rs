@@ -10,12 +10,12 @@ use crate::ids::{DeploymentId, InstanceId};
 use crate::state::{
     DesiredStatus, Instance, InstanceStatus, Service, ServiceStatus, Task, TaskStatus,
 };
-use crate::{Millis, State, StateVersion};
+use crate::{Millis, State};
 
 /// Whether the instance's agent takes orders to pull images.
 #[must_use]
-pub fn can_pull_first(state: &State, instance: &Instance) -> bool {
-    state.version() >= StateVersion::SITES && instance.attributes.contains_key(PULL_CAPABILITY)
+pub fn can_pull_first(instance: &Instance) -> bool {
+    instance.attributes.contains_key(PULL_CAPABILITY)
 }
 
 /// The tasks of an instance whose successor's images it has to pull now, each with the successor's deployment.
@@ -75,7 +75,7 @@ pub(super) fn awaited<'a>(
     // A task whose successor cannot run anywhere waits too.
     let waits = move |task: &Task, instance: &Instance| {
         if can_run(instance) {
-            can_pull_first(state, instance) && !task.has_pulled(lead.id, task.instance)
+            can_pull_first(instance) && !task.has_pulled(lead.id, task.instance)
         } else {
             !can_move
         }

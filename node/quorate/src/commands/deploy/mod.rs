@@ -187,10 +187,7 @@ async fn check_deployable(
         .call_quorate("ValidateTaskDefinition", Value::Object(definition.clone()))
         .await
     {
-        // A node of the first release cannot validate. During an election, the calls that follow wait for a leader.
-        Err(ClientError::Exception { code, .. }) if code == "UnknownOperationException" => {
-            Value::Null
-        }
+        // During an election, the calls that follow wait for a leader.
         Err(error) if error.is_passing() => Value::Null,
         answer => answer?,
     };

@@ -199,8 +199,8 @@ fn show_repositories(all: &[VolumeRepository], output: Format) -> Result<(), Fai
     )
 }
 
-/// Asks a node to refresh its lists of backups from the destinations. Errors are ignored: an older node lacks the operation, and
-/// the caller's next request reports any other error.
+/// Asks a node to refresh its lists of backups from the destinations. Errors are ignored, because the caller's next
+/// request reports them.
 pub(crate) async fn refresh(client: &Client, cluster: &str) {
     let answer = client
         .call_quorate("RefreshVolumeBackups", json!({"cluster": cluster}))

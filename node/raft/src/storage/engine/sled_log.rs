@@ -10,7 +10,6 @@
 //!
 //! sled cannot detect that it has lost all of its data. The guard file detects that (`guard`).
 
-mod chunks;
 mod journal;
 mod metadata;
 mod slots;
@@ -50,19 +49,10 @@ pub(super) struct SledLog {
     db: sled::Db,
     /// A second handle to sled's data file, used for fsync.
     file: File,
-    runs: RwLock<Runs<Place>>,
+    runs: RwLock<Runs<Span>>,
     /// Frames that are in the journal but not yet in sled, by first slot.
     ahead: RwLock<BTreeMap<u64, (Span, Bytes)>>,
     tail: Mutex<Tail>,
-}
-
-/// Where a run of records is stored.
-#[derive(Clone, Copy, Debug)]
-enum Place {
-    /// In a frame.
-    Frame(Span),
-    /// In the older chunk format, with the number of pieces.
-    Chunk(u16),
 }
 
 /// State that only the writer uses.
@@ -84,12 +74,12 @@ impl SledLog {
         db.flush().map_err(in_sled("flush"))?;
         disk::sync_files(&Fs, dir).map_err(EngineError::io("sync", dir))?;
 
-        let mut runs = chunks::scan(&db)?;
+        let mut runs = Runs::default();
         let (mut head, needed) = metadata::read(&db)?;
         let mut take = |span, batch: &Batch, bytes| {
             check_records(runs.next_kept(batch), batch)?;
             head.absorb(batch);
-            runs.apply(batch, Place::Frame(span), bytes);
+            runs.apply(batch, span, bytes);
             Ok(())
         };
         let mut slots = Slots::open(&db, needed, &mut take)?;
@@ -131,11 +121,8 @@ impl SledLog {
     }
 
     /// Loads the records of a run, excluding any that were truncated after the run was written.
-    fn load(&self, run: Run<Place>) -> Result<Vec<Record>, EngineError> {
-        let mut records = match run.place {
-            Place::Frame(span) => self.load_frame(span)?.records,
-            Place::Chunk(pieces) => chunks::read(&self.db, run.first, pieces)?,
-        };
+    fn load(&self, run: Run<Span>) -> Result<Vec<Record>, EngineError> {
+        let mut records = self.load_frame(run.place)?.records;
         records.retain(|record| (run.first..=run.last).contains(&record.index));
         Ok(records)
     }
@@ -169,13 +156,7 @@ impl SledLog {
     /// crash between any two steps is safe.
     fn release_purged(&self, tail: &mut Tail) -> Result<(), EngineError> {
         let first = self.runs.read().first();
-        let needed = match first.map(|run| (run.first, run.place)) {
-            // While chunks remain, all frames are needed, because they may record truncations of those chunks.
-            Some((first, Place::Chunk(_))) => return chunks::remove_before(&self.db, first),
-            Some((_, Place::Frame(span))) => span.first,
-            None => tail.slots.next(),
-        };
-        chunks::remove_before(&self.db, u64::MAX)?;
+        let needed = first.map_or(tail.slots.next(), |run| run.place.first);
         metadata::write(&self.db, &tail.head, needed)?;
         tail.slots.release_before(needed);
         Ok(())
@@ -192,7 +173,7 @@ impl LogEngine for SledLog {
         self.ahead.write().insert(span.first, (span, frame.clone()));
         tail.head.absorb(batch);
         let bytes = frame.len() as u64;
-        self.runs.write().apply(batch, Place::Frame(span), bytes);
+        self.runs.write().apply(batch, span, bytes);
         if batch.purged.is_none() && !tail.slots.is_removing() && tail.journal.has_room(frame.len())
         {
             return tail.journal.append(span.first, &frame);

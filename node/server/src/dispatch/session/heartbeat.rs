@@ -117,13 +117,6 @@ impl Session {
 
     /// Ends the session if the agent has to register again.
     fn check_registration(&self, state: &State) -> Result<(), EndReason> {
-        if self
-            .me
-            .awaited_version
-            .is_some_and(|it| state.version() >= it)
-        {
-            return Err(EndReason::VersionReached);
-        }
         if network::must_leave(state, self.me.instance) {
             return Err(EndReason::Encrypted);
         }

@@ -60,10 +60,6 @@ pub(super) enum EndReason {
     Gone,
     #[error("the cluster has marked this agent as disconnected, so the agent registers again")]
     Lapsed,
-    #[error(
-        "the cluster has reached the state version that this agent was waiting for, so the agent registers again"
-    )]
-    VersionReached,
     #[error("the task network was encrypted, so the agent registers again")]
     Encrypted,
     #[error("a report could not be committed: {0}")]

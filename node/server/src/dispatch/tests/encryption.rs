@@ -90,7 +90,7 @@ async fn a_machine_without_wireguard_is_declined_and_gets_no_peers() {
     node.submit(1, create_default()).await.unwrap();
     node.submit(2, upgrade()).await.unwrap();
     eventually(&node, "the upgrade", |it| {
-        it.version() >= StateVersion::NETWORK
+        it.version() == StateVersion::NEWEST
     })
     .await;
     let key = format!("{}=", "A".repeat(43));

@@ -54,6 +54,8 @@ impl Node {
         let directory = tempfile::tempdir().unwrap();
         let config = ConsensusConfig::new(NodeId(1), vec![me], directory.path().join("node"));
         let consensus = quorate_raft::start(config).await.unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        consensus.await_base_version(deadline).await;
         let dispatch = Dispatch::new(
             consensus.clone(),
             arn_scope(),

@@ -7,10 +7,10 @@ use quorate_core::command::{VolumeAction, VolumeChange};
 use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::network::ADDRESS_ATTRIBUTE;
 use quorate_core::state::{Cluster, CopyStatus, Instance, VolumeCopy};
-use quorate_core::{Command, Millis, Reply, StateVersion, version};
+use quorate_core::{Command, Millis, Reply};
 use quorate_responses::admin;
 use quorate_services_base::context::{Context, Intent, Outcome};
-use quorate_services_ecs::ecs::refusals::{may_be_in_use, no_such_copy};
+use quorate_services_ecs::ecs::refusals::no_such_copy;
 use quorate_services_ecs::ecs::{clusters, instances, render};
 use serde::Deserialize;
 
@@ -194,16 +194,7 @@ fn change(cluster: &ClusterName, name: String, action: VolumeAction) -> Intent {
 
 pub(crate) fn release(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let (VolumeRequest { name, force, .. }, cluster) = read(cx, input)?;
-    if version::admit(cx.state, StateVersion::RESILIENCE).is_ok() {
-        return Ok(change(&cluster.name, name, VolumeAction::Release { force }));
-    }
-    // Before that version the state does not record whether a stop was confirmed.
-    let holder = cx.state.volume_holder(&cluster.name, &name);
-    if let Some(holder) = holder.filter(|holder| !force && !holder.is_reporting()) {
-        return Err(may_be_in_use(&name, holder.id));
-    }
-    let cluster = cluster.name.clone();
-    Ok(Intent::Change(Command::ReleaseVolume { cluster, name }))
+    Ok(change(&cluster.name, name, VolumeAction::Release { force }))
 }
 
 pub(crate) fn use_copy(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {

@@ -4,7 +4,6 @@
 pub(crate) mod needs;
 
 use quorate_aws::codec::Protocol;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::Handler::{self, Read, Write};
 use quorate_services_base::operation::{EmbeddedModel, Operation, ServiceDefinition};
 use quorate_services_base::typed::handler;
@@ -81,16 +80,16 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeTaskSets", "task-set/{cluster}/{service}/{taskSets}", Read(task_sets::describe)).point_in_time(),
     row("UpdateServicePrimaryTaskSet", "service/{cluster}/{service}", Write(task_sets::make_primary, task_sets::changed)),
     // Express Mode.
-    row("CreateExpressGatewayService", "service/{cluster}/{serviceName}", Write(express::create, express::changed)).since(StateVersion::COMPOSE).serialized(),
-    row("UpdateExpressGatewayService", "service/{serviceArn}", Write(express::update, express::changed)).since(StateVersion::COMPOSE),
-    row("DeleteExpressGatewayService", "service/{serviceArn}", Write(express::delete, express::changed)).since(StateVersion::COMPOSE).serialized(),
+    row("CreateExpressGatewayService", "service/{cluster}/{serviceName}", Write(express::create, express::changed)).serialized(),
+    row("UpdateExpressGatewayService", "service/{serviceArn}", Write(express::update, express::changed)),
+    row("DeleteExpressGatewayService", "service/{serviceArn}", Write(express::delete, express::changed)).serialized(),
     row("DescribeExpressGatewayService", "service/{serviceArn}", Read(express::describe)).point_in_time(),
     // Container instances.
     row("DeregisterContainerInstance", "cluster/{cluster}", Write(instances::deregister, instances::deregistered)),
     row("DescribeContainerInstances", "container-instance/{cluster}/{containerInstances}", Read(instances::describe)).point_in_time(),
     row("ListContainerInstances", "cluster/{cluster}", Read(instances::list)).point_in_time(),
     row("UpdateContainerInstancesState", "container-instance/{cluster}/{containerInstances}", Write(crate::fis::drains::update_state, instances::state_updated)),
-    row("UpdateContainerAgent", "container-instance/{cluster}/{containerInstance}", handler!(write, quorate_services_ecs::fleet::hooks::update_agent)).since(StateVersion::FLEET),
+    row("UpdateContainerAgent", "container-instance/{cluster}/{containerInstance}", handler!(write, quorate_services_ecs::fleet::hooks::update_agent)),
     row("PutAttributes", "container-instance/{cluster}/*", Write(attributes::put, attributes::changed)),
     row("DeleteAttributes", "container-instance/{cluster}/*", Write(attributes::delete, attributes::changed)),
     row("ListAttributes", "cluster/{cluster}", Read(attributes::list)).point_in_time(),

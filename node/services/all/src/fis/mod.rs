@@ -17,7 +17,6 @@ mod templates;
 use quorate_aws::arn;
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::{Exception, Kind};
-use quorate_core::StateVersion;
 use quorate_core::table::RowKey;
 use quorate_services_base::access::{Need, by_template, texts};
 use quorate_services_base::context::Context;
@@ -34,7 +33,6 @@ use self::rows::{Experiment, StoredTemplate};
 
 const NAME: &str = "fis";
 const PRINCIPAL: &str = "fis.amazonaws.com";
-const SINCE: StateVersion = StateVersion::EXPERIMENTS;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -44,13 +42,13 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs,
     operations: &[
-        operation!(NAME, write, "CreateExperimentTemplate", "experiment-template/*", templates::create).also(&["action/*"]).since(SINCE),
-        operation!(NAME, write, "UpdateExperimentTemplate", "experiment-template/{id}", templates::update).since(SINCE),
-        operation!(NAME, write, "DeleteExperimentTemplate", "experiment-template/{id}", templates::delete).since(SINCE),
+        operation!(NAME, write, "CreateExperimentTemplate", "experiment-template/*", templates::create).also(&["action/*"]),
+        operation!(NAME, write, "UpdateExperimentTemplate", "experiment-template/{id}", templates::update),
+        operation!(NAME, write, "DeleteExperimentTemplate", "experiment-template/{id}", templates::delete),
         operation!(NAME, read, "GetExperimentTemplate", "experiment-template/{id}", templates::get),
         operation!(NAME, list, "ListExperimentTemplates", "*", templates::list),
-        operation!(NAME, write, "StartExperiment", "experiment-template/{experimentTemplateId}", experiments::start).also(&["experiment/*"]).since(SINCE),
-        operation!(NAME, write, "StopExperiment", "experiment/{id}", experiments::stop).since(SINCE),
+        operation!(NAME, write, "StartExperiment", "experiment-template/{experimentTemplateId}", experiments::start).also(&["experiment/*"]),
+        operation!(NAME, write, "StopExperiment", "experiment/{id}", experiments::stop),
         operation!(NAME, read, "GetExperiment", "experiment/{id}", experiments::get),
         operation!(NAME, list, "ListExperiments", "*", experiments::list),
         operation!(NAME, list, "ListExperimentResolvedTargets", "experiment/{experimentId}", experiments::list_targets),
@@ -59,7 +57,7 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, read, "GetTargetResourceType", "*", catalog::get_resource_type),
         operation!(NAME, list, "ListTargetResourceTypes", "*", catalog::list_resource_types),
         operation!(NAME, read, "GetSafetyLever", "safety-lever/{id}", lever::get),
-        operation!(NAME, write, "UpdateSafetyLeverState", "safety-lever/{id}", lever::update).since(SINCE),
+        operation!(NAME, write, "UpdateSafetyLeverState", "safety-lever/{id}", lever::update),
         operation!(NAME, list_tags, "ListTagsForResource", "{resourceArn}", find_tagged),
         operation!(NAME, tag, "TagResource", "{resourceArn}", find_tagged),
         operation!(NAME, untag, "UntagResource", "{resourceArn}", find_tagged),

@@ -12,7 +12,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::ClusterName;
 use quorate_core::state::ServiceStatus;
 use quorate_core::table::RowKey;
-use quorate_core::{Millis, State, StateVersion};
+use quorate_core::{Millis, State};
 use quorate_resources::elbv2::{Listener, Rule, forwarded};
 use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::{Context, Intent};
@@ -254,9 +254,6 @@ fn record(
     is_checked: bool,
 ) -> Result<(), Exception> {
     let state = &steps.state;
-    if state.version() < StateVersion::PROJECTS {
-        return Ok(());
-    }
     let mut changes = Changes::default();
     let own = Vec::from_iter(
         Record::<HostName>::list(state, "")

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
-use quorate_core::StateVersion;
 use quorate_core::ids::ClusterName;
 use quorate_core::restoration::Restoration;
 use quorate_core::table::RowKey;
@@ -15,7 +14,7 @@ use quorate_services_base::context::Context;
 use quorate_services_base::operation::Operation;
 use quorate_services_base::ownership;
 use quorate_services_base::records::{Changes, Record, Resource as _, object};
-use quorate_services_base::request::{check_size, check_version, error};
+use quorate_services_base::request::{check_size, error};
 use quorate_services_ecs::ecs::clusters;
 use quorate_services_images::ecr::names::amazon_host;
 
@@ -122,7 +121,6 @@ impl Draft {
             action,
             ..
         } = submission;
-        check_version(cx.state, StateVersion::PROJECTS)?;
         validate::names(name, written_name)?;
         check_members(submission)?;
         clusters::named(cx, submission.cluster.as_deref())?;

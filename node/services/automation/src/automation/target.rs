@@ -8,7 +8,7 @@ use quorate_services_base::access::Author;
 use quorate_services_base::context::{Caller, Context};
 use quorate_services_base::identity::rows::Entity;
 use quorate_services_base::records::{Record, object};
-use quorate_services_base::request::{Given as _, check_size, check_upgraded, validation};
+use quorate_services_base::request::{Given as _, check_size, validation};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -171,7 +171,6 @@ impl Invocation {
     pub fn check(&self, cx: &Context<'_>) -> Result<(), Exception> {
         check_size("A target", &self.target, TARGET_BYTES_MAX)?;
         if TargetKind::of(&self.target) == TargetKind::Topic {
-            check_upgraded(cx.state, true)?;
             let start = quorate_aws::arn::regional(cx.arn_scope, "sns", "");
             return self
                 .target
@@ -181,7 +180,6 @@ impl Invocation {
                 .ok_or_else(|| validation(format!("A topic's ARN must begin with {start}")));
         }
         if self.target.arn.starts_with(universal::PREFIX) && self.target.ecs_parameters.is_none() {
-            check_upgraded(cx.state, true)?;
             let input = universal::request(&self.target.arn, &self.input)?;
             universal::check_fixed(&self.target, &self.input)?;
             return if self.is_task() {

@@ -155,10 +155,6 @@ fn save(
     ));
     let settings = &mut connection.data.settings;
     settings.description = request.description.or(settings.description.take());
-    quorate_services_base::request::check_upgraded(
-        cx.state,
-        request.kms_key_identifier.given().is_some(),
-    )?;
     settings.kms_key_identifier = request
         .kms_key_identifier
         .or(settings.kms_key_identifier.take())

@@ -11,12 +11,10 @@ mod types;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
 const NAME: &str = "events";
-const SINCE: StateVersion = StateVersion::AUTOMATION;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -26,30 +24,30 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: rules::needs,
     operations: &[
-        operation!(NAME, write, "PutRule", "rule/{Name}", rules::put).since(SINCE),
-        operation!(NAME, write, "DeleteRule", "rule/{Name}", rules::delete).since(SINCE),
-        operation!(NAME, write, "EnableRule", "rule/{Name}", rules::switch).since(SINCE),
-        operation!(NAME, write, "DisableRule", "rule/{Name}", rules::switch).since(SINCE),
+        operation!(NAME, write, "PutRule", "rule/{Name}", rules::put),
+        operation!(NAME, write, "DeleteRule", "rule/{Name}", rules::delete),
+        operation!(NAME, write, "EnableRule", "rule/{Name}", rules::switch),
+        operation!(NAME, write, "DisableRule", "rule/{Name}", rules::switch),
         operation!(NAME, read, "DescribeRule", "rule/{Name}", rules::describe),
         operation!(NAME, list, "ListRules", "*", rules::list),
         operation!(NAME, read, "DescribeEventBus", "event-bus/{Name}", rules::describe_bus),
         operation!(NAME, read, "TestEventPattern", "*", pattern::test).expensive(),
-        operation!(NAME, write, "PutTargets", "rule/{Rule}", targets::put).since(SINCE),
-        operation!(NAME, write, "RemoveTargets", "rule/{Rule}", targets::remove).since(SINCE),
+        operation!(NAME, write, "PutTargets", "rule/{Rule}", targets::put),
+        operation!(NAME, write, "RemoveTargets", "rule/{Rule}", targets::remove),
         operation!(NAME, list, "ListTargetsByRule", "rule/{Rule}", targets::list),
         operation!(NAME, list, "ListRuleNamesByTarget", "*", targets::list_rules),
-        operation!(NAME, write, "CreateConnection", "connection/{Name}", connections::create).since(SINCE),
-        operation!(NAME, write, "UpdateConnection", "connection/{Name}", connections::update).since(SINCE),
-        operation!(NAME, write, "DeleteConnection", "connection/{Name}", connections::delete).since(SINCE),
+        operation!(NAME, write, "CreateConnection", "connection/{Name}", connections::create),
+        operation!(NAME, write, "UpdateConnection", "connection/{Name}", connections::update),
+        operation!(NAME, write, "DeleteConnection", "connection/{Name}", connections::delete),
         operation!(NAME, read, "DescribeConnection", "connection/{Name}", connections::describe),
         operation!(NAME, list, "ListConnections", "*", connections::list),
-        operation!(NAME, write, "CreateApiDestination", "api-destination/{Name}", destinations::create).since(SINCE).also(&["connection/*"]),
-        operation!(NAME, write, "UpdateApiDestination", "api-destination/{Name}", destinations::update).since(SINCE).also(&["connection/*"]),
-        operation!(NAME, write, "DeleteApiDestination", "api-destination/{Name}", destinations::delete).since(SINCE),
+        operation!(NAME, write, "CreateApiDestination", "api-destination/{Name}", destinations::create).also(&["connection/*"]),
+        operation!(NAME, write, "UpdateApiDestination", "api-destination/{Name}", destinations::update).also(&["connection/*"]),
+        operation!(NAME, write, "DeleteApiDestination", "api-destination/{Name}", destinations::delete),
         operation!(NAME, read, "DescribeApiDestination", "api-destination/{Name}", destinations::describe).also(&["connection/*"]),
         operation!(NAME, list, "ListApiDestinations", "*", destinations::list),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", rules::find_tagged),
-        operation!(NAME, tag, "TagResource", "{ResourceARN}", rules::find_tagged).since(SINCE),
-        operation!(NAME, untag, "UntagResource", "{ResourceARN}", rules::find_tagged).since(SINCE),
+        operation!(NAME, tag, "TagResource", "{ResourceARN}", rules::find_tagged),
+        operation!(NAME, untag, "UntagResource", "{ResourceARN}", rules::find_tagged),
     ],
 };

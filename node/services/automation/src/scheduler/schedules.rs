@@ -275,7 +275,7 @@ fn check_readable(cx: &Context<'_>, settings: &events::Schedule) -> Result<(), E
             quorate_core::StateVersion::SAFE_DEFAULTS,
         )?;
     }
-    quorate_services_base::request::check_upgraded(cx.state, settings.kms_key_arn.is_some())
+    Ok(())
 }
 
 fn timing(settings: &events::Schedule) -> Result<Timing, Exception> {

@@ -1,7 +1,7 @@
 //! Refuses a change after which no active key could administer the cluster.
 
 use quorate_aws::exception::{Exception, Kind};
-use quorate_core::{Entry, Item, StateVersion, apply};
+use quorate_core::{Entry, Item, apply};
 
 use super::rights::{Identity, Rights};
 use super::{Need, RightsCache};
@@ -18,7 +18,6 @@ pub fn may_remove_administrator(cx: &Context<'_>, operation: &Operation) -> bool
         );
     changes_rights
         && operation.kind() == operation::Kind::Write
-        && cx.state.version() >= StateVersion::SECURITY
         && !cx.keychain.has_keys_in_settings()
 }
 

@@ -4,14 +4,14 @@
 //! [`crate::fleet`] carries out managed scaling. Managed instances are refused.
 
 use bytes::Bytes;
-use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_at_most};
 use quorate_aws::paging::Order;
 use quorate_core::command::NewProvider;
 use quorate_core::documents::{ProviderSpec, Tags, tags};
 use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
-use quorate_core::{Command, Reply, StateVersion, version};
+use quorate_core::{Command, Reply};
 use quorate_services_base::context::{Context, Intent, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -37,7 +37,7 @@ struct Create {
 }
 
 /// Handles CreateCapacityProvider. A provider without an Auto Scaling group consists of the instances that are marked with its name.
-pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
+pub fn create(_: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let create: Create = input.clone().read()?;
     refuse_managed_instances(
         create.managed_instances_provider.as_ref(),
@@ -51,7 +51,7 @@ pub fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     check_prefix(&create.name)?;
     tags::check(&create.tags).map_err(|error| refusals::tags(&error))?;
     let provider = create.auto_scaling_group_provider.as_ref();
-    provider.map(|one| check_managed(cx, one)).transpose()?;
+    provider.map(check_managed).transpose()?;
     let arn = provider.and_then(|one| one.get("autoScalingGroupArn"));
     let group = arn.and_then(Value::as_str).map(group_of).transpose()?;
     for member in ["name", "tags", "cluster"] {
@@ -93,19 +93,14 @@ fn check_prefix(name: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-/// Validates managed scaling, draining and termination protection. The last two apply to the machines that scaling removes. An
-/// older leader would ignore all three.
-fn check_managed(cx: &Context<'_>, provider: &Map<String, Value>) -> Result<(), Exception> {
+/// Validates managed scaling and termination protection, which applies to the machines that scaling removes.
+fn check_managed(provider: &Map<String, Value>) -> Result<(), Exception> {
     let scaling = provider.get("managedScaling").unwrap_or(&Value::Null);
     let is_on = |member: &str| provider.get(member).is_some_and(|value| value == "ENABLED");
     let (scales, protects) = (
         scaling["status"] == "ENABLED",
         is_on("managedTerminationProtection"),
     );
-    if scales || is_on("managedDraining") {
-        version::admit(cx.state, StateVersion::FLEET)
-            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
-    }
     if protects && !scales {
         return Err(Exception::invalid_parameter(
             "Managed termination protection requires managed scaling. Enable managed scaling and try again.",
@@ -162,7 +157,7 @@ pub fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     match document.get_mut("autoScalingGroupProvider") {
         Some(Value::Object(settings)) => {
             settings.extend(given);
-            check_managed(cx, settings)?;
+            check_managed(settings)?;
         }
         _ if given.is_empty() => {}
         _ => {

@@ -88,7 +88,6 @@ pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception>
     super::placement::PlacementRequest::default().rules(&spec)?;
     quorate_services_volumes::volumes::policy::check_labels(input.object())?;
     super::labels::check(input.object())?;
-    quorate_services_volumes::volumes::policy::check_labels_readable(cx.state, input.object())?;
     fill_in(&mut input, &spec);
     Ok(Intent::Change(Command::RegisterDefinition {
         family,

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_length};
+use quorate_core::Millis;
 use quorate_core::state::{Container, ContainerStatus, Task};
-use quorate_core::{Millis, StateVersion, version};
 use quorate_services_base::context::{Context, json_body};
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::request::derived_id;
@@ -89,13 +89,6 @@ pub fn execute_command_as_user(cx: &Context<'_>, mut input: Input) -> Result<Byt
     let user = input.take("user").unwrap_or_default();
     let user = user.as_str().filter(|it| is_user(it)).ok_or_else(|| {
         Exception::invalid_parameter(format!("user must be a name or a UID, optionally followed by :GROUP, with at most {USER_CHARS_MAX} characters."))
-    })?;
-    // An older node would ignore the user in the token.
-    version::admit(cx.state, StateVersion::PROJECTS).map_err(|why| {
-        Exception::new(
-            Kind::UnsupportedFeature,
-            format!("ExecuteCommandAsUser: {why}"),
-        )
     })?;
     execute(cx, &input.read()?, Some(user))
 }
@@ -210,8 +203,6 @@ fn session(
     user: Option<&str>,
     port: u16,
 ) -> Result<Value, Exception> {
-    version::admit(cx.state, StateVersion::MONITORING)
-        .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
     check_configuration(cx, task)?;
     let instance = cx.state.instance(&task.instance);
     let obstacle = [

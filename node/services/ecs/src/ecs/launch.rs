@@ -305,26 +305,12 @@ impl LaunchRequest {
         definition: &TaskDefinition,
         launch: Launch,
     ) -> Result<RunTaskRequest, Exception> {
-        unsupported::check_runnable(cx, definition)?;
+        unsupported::check_runnable(definition)?;
         quorate_services_identity::iam::task_roles::TaskRoles::of(cx)
             .check(&definition.features().roles.overridden(&self.overrides))?;
         let network = network::check(cx.state, definition, self.network_configuration.as_ref())?;
         launch_volumes::check(definition, self.volume_configurations.as_ref())?;
         let overrides = TaskOverrides::parse(&self.overrides, &definition.spec)?;
-        if overrides
-            .parsed
-            .container_overrides
-            .iter()
-            .any(|it| it.gpus().is_some())
-        {
-            quorate_services_base::request::check_version(
-                cx.state,
-                quorate_core::StateVersion::CLIENTS,
-            )?;
-        }
-        if overrides.parsed.changes_meaning_between_releases() {
-            unsupported::check_nodes(cx)?;
-        }
         let (constraints, strategies) = self.placement.of_service()?;
         let group = self.group.clone().filter(|group| !group.is_empty());
         let rules = self.placement.rules(&definition.spec)?;

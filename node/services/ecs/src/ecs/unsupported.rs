@@ -1,24 +1,20 @@
 //! Refuses to run a task definition that would not run as its author meant. Any definition can be registered and described.
 
 use bytes::Bytes;
-use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::documents::definition::PORTS_MAX;
 use quorate_core::documents::{DefinitionSpec, Features, Overrides, Scheduling, ServiceSpec};
 use quorate_core::state::TaskDefinition;
-use quorate_core::{StateVersion, version};
 use quorate_responses::admin;
 use quorate_services_base::context::Context;
 
 use super::{model, refusals, render};
 
 /// Checks that tasks of `definition` can be started.
-pub(crate) fn check_runnable(
-    cx: &Context<'_>,
-    definition: &TaskDefinition,
-) -> Result<(), Exception> {
+pub(crate) fn check_runnable(definition: &TaskDefinition) -> Result<(), Exception> {
     let features = definition.features();
-    check_features(cx, features)?;
+    check_features(features)?;
     // Registration checks both of these; an older release did not.
     if features.sticky_volumes != definition.spec.sticky_volumes {
         return Err(Exception::client(
@@ -45,20 +41,11 @@ pub(crate) fn check_runnable(
     Ok(())
 }
 
-fn check_features(cx: &Context<'_>, features: &Features) -> Result<(), Exception> {
+fn check_features(features: &Features) -> Result<(), Exception> {
     if let Some(what) = &features.unsupported {
         return Err(refusals::unsupported(what));
     }
-    if features.needs_current_nodes() {
-        check_nodes(cx)?;
-    }
     Ok(())
-}
-
-/// Refuses while a node of the first release is a member: it would send agents incomplete assignments.
-pub(crate) fn check_nodes(cx: &Context<'_>) -> Result<(), Exception> {
-    let admitted = version::admit(cx.state, StateVersion::WORKLOADS);
-    admitted.map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))
 }
 
 /// A service with a sticky volume is a REPLICA service of at most one task, with the ECS deployment controller.
@@ -85,7 +72,7 @@ pub(crate) fn check_sticky(definition: &TaskDefinition, is_single: bool) -> Resu
 }
 
 /// ValidateTaskDefinition, a Quorate extension: runs the validation of RegisterTaskDefinition and of a service, and stores nothing.
-pub fn validate(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+pub fn validate(_: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let mut request = serde_json::Value::Object(input.object().clone());
     model::validate_input("RegisterTaskDefinition", &request)?;
     let unknown = model::ecs().unknown_member("RegisterTaskDefinition", &request);
@@ -97,7 +84,7 @@ pub fn validate(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let document = request.as_object().cloned().unwrap_or_default();
     let spec = DefinitionSpec::parse(&document).map_err(|error| refusals::definition(&error))?;
     quorate_services_volumes::volumes::policy::check_labels(&document)?;
-    check_features(cx, &Features::of(&document))?;
+    check_features(&Features::of(&document))?;
     Ok(render::body(&admin::Validation {
         is_stateful: spec.stateful.is_some(),
         sticky_volumes: spec.sticky_volumes,

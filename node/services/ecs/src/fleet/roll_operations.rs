@@ -76,10 +76,6 @@ pub fn start(
         members: Vec::new(),
         moves_volumes: request.move_volumes,
     };
-    if roll.moves_volumes {
-        quorate_core::version::admit(cx.state, quorate_core::StateVersion::VOLUME_BACKUPS)
-            .map_err(|why| Exception::client(format!("Volumes cannot be moved yet: {why}.")))?;
-    }
     check_instances(cx, &roll)?;
     let record = match Record::<Roll>::get(cx.state, cluster.name.as_str()) {
         Some(last)

@@ -2,7 +2,7 @@
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::policy::{GOOGLE, Policy, PolicyKind};
-use quorate_core::{State, StateVersion, version};
+use quorate_core::State;
 use quorate_services_base::access::conditions::{ineffective_deny, unavailable};
 use quorate_services_base::identity::provider::Provider;
 use quorate_services_base::identity::rows::{Entity, EntityKind, ManagedPolicy};
@@ -20,20 +20,13 @@ pub fn parse_policy(document: &str, kind: PolicyKind) -> Result<Policy, Exceptio
     ineffective_deny(&policy).map_or(Ok(policy), |why| Err(malformed(why)))
 }
 
-/// Rejects a trust policy for `role` that an older node could not read, or that admits strangers.
+/// Rejects a trust policy for `role` that admits strangers.
 pub(super) fn check_federation(
     state: &State,
     role: &str,
     policy: &Policy,
 ) -> Result<(), Exception> {
     for (principal, _) in policy.federated() {
-        let since = if principal == GOOGLE {
-            StateVersion::PROJECTS
-        } else {
-            StateVersion::DELIVERY
-        };
-        version::admit(state, since)
-            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
         let account = principal.split(':').nth(4).unwrap_or_default();
         let has_account = account.len() == 12 && account.bytes().all(|it| it.is_ascii_digit());
         if !has_account && principal != GOOGLE {

@@ -19,7 +19,6 @@ pub mod task_roles;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::{Handler, Operation, ServiceDefinition, embedded_model};
 
 const NAME: &str = "iam";
@@ -39,12 +38,11 @@ macro_rules! row {
             $resource,
             quorate_services_base::typed::handler!($kind, $handler),
         )
-        .since(StateVersion::SECURITY)
     };
 }
 
 const fn key_row(name: &'static str, handler: Handler) -> Operation {
-    Operation::new(NAME, || &SERVICE, name, USER, handler).since(StateVersion::SECURITY)
+    Operation::new(NAME, || &SERVICE, name, USER, handler)
 }
 
 #[rustfmt::skip]
@@ -107,13 +105,13 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         row!(list, "ListAttachedRolePolicies", ROLE, attachments::list_attached),
         row!(write, "DetachRolePolicy", ROLE, attachments::detach),
         row!(list, "ListInstanceProfilesForRole", ROLE, instance_profiles::list),
-        row!(write, "CreateInstanceProfile", PROFILE, instance_profiles::create).since(StateVersion::NOTIFICATIONS).stored_only("Machines get no credentials. Agents join with a token, and tasks have task roles."),
+        row!(write, "CreateInstanceProfile", PROFILE, instance_profiles::create).stored_only("Machines get no credentials. Agents join with a token, and tasks have task roles."),
         row!(read, "GetInstanceProfile", PROFILE, instance_profiles::get),
-        row!(write, "DeleteInstanceProfile", PROFILE, instance_profiles::delete).since(StateVersion::NOTIFICATIONS),
-        row!(write, "AddRoleToInstanceProfile", PROFILE, instance_profiles::update).since(StateVersion::NOTIFICATIONS),
-        row!(write, "RemoveRoleFromInstanceProfile", PROFILE, instance_profiles::update).since(StateVersion::NOTIFICATIONS),
-        row!(write, "TagInstanceProfile", PROFILE, instance_profiles::update).since(StateVersion::NOTIFICATIONS),
-        row!(write, "UntagInstanceProfile", PROFILE, instance_profiles::update).since(StateVersion::NOTIFICATIONS),
+        row!(write, "DeleteInstanceProfile", PROFILE, instance_profiles::delete),
+        row!(write, "AddRoleToInstanceProfile", PROFILE, instance_profiles::update),
+        row!(write, "RemoveRoleFromInstanceProfile", PROFILE, instance_profiles::update),
+        row!(write, "TagInstanceProfile", PROFILE, instance_profiles::update),
+        row!(write, "UntagInstanceProfile", PROFILE, instance_profiles::update),
         row!(list, "ListInstanceProfileTags", PROFILE, instance_profiles::list_tags),
         row!(list, "ListInstanceProfiles", "*", instance_profiles::list),
 
@@ -131,21 +129,21 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         row!(write, "DeletePolicyVersion", POLICY, policies::delete_version),
         row!(list, "ListEntitiesForPolicy", POLICY, policies::list_entities),
 
-        row!(write, "CreateOpenIDConnectProvider", "oidc-provider/{Url}", providers::create).since(StateVersion::DELIVERY),
+        row!(write, "CreateOpenIDConnectProvider", "oidc-provider/{Url}", providers::create),
         row!(read, "GetOpenIDConnectProvider", PROVIDER, providers::get),
         row!(read, "ListOpenIDConnectProviders", "*", providers::list),
-        row!(write, "DeleteOpenIDConnectProvider", PROVIDER, providers::delete).since(StateVersion::DELIVERY),
-        row!(write, "AddClientIDToOpenIDConnectProvider", PROVIDER, providers::update).since(StateVersion::DELIVERY),
-        row!(write, "RemoveClientIDFromOpenIDConnectProvider", PROVIDER, providers::update).since(StateVersion::DELIVERY),
-        row!(write, "UpdateOpenIDConnectProviderThumbprint", PROVIDER, providers::update).since(StateVersion::DELIVERY),
-        row!(write, "TagOpenIDConnectProvider", PROVIDER, providers::update).since(StateVersion::DELIVERY),
-        row!(write, "UntagOpenIDConnectProvider", PROVIDER, providers::update).since(StateVersion::DELIVERY),
+        row!(write, "DeleteOpenIDConnectProvider", PROVIDER, providers::delete),
+        row!(write, "AddClientIDToOpenIDConnectProvider", PROVIDER, providers::update),
+        row!(write, "RemoveClientIDFromOpenIDConnectProvider", PROVIDER, providers::update),
+        row!(write, "UpdateOpenIDConnectProviderThumbprint", PROVIDER, providers::update),
+        row!(write, "TagOpenIDConnectProvider", PROVIDER, providers::update),
+        row!(write, "UntagOpenIDConnectProvider", PROVIDER, providers::update),
         row!(list, "ListOpenIDConnectProviderTags", PROVIDER, providers::list_tags),
 
         row!(list, "SimulatePrincipalPolicy", "{PolicySourceArn}", simulate::simulate).expensive(),
         row!(list, "SimulateCustomPolicy", "*", simulate::simulate).expensive(),
-        row!(write, "CreateServiceLinkedRole", "role/{AWSServiceName}", service_linked_roles::create).since(StateVersion::CLIENTS).stored_only("The role has no permissions, and nothing assumes it."),
-        row!(write, "DeleteServiceLinkedRole", ROLE, service_linked_roles::delete).since(StateVersion::CLIENTS),
+        row!(write, "CreateServiceLinkedRole", "role/{AWSServiceName}", service_linked_roles::create).stored_only("The role has no permissions, and nothing assumes it."),
+        row!(write, "DeleteServiceLinkedRole", ROLE, service_linked_roles::delete),
         row!(read, "GetServiceLinkedRoleDeletionStatus", "role/{DeletionTaskId}", service_linked_roles::deletion_status),
     ],
 };

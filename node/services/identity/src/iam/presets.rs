@@ -2,7 +2,6 @@
 //! `--deployer` or `--cluster`.
 
 use quorate_aws::exception::Exception;
-use quorate_core::StateVersion;
 use quorate_core::ids::ClusterName;
 use quorate_services_base::clusters;
 use quorate_services_base::context::Context;
@@ -41,8 +40,7 @@ pub fn create_user(
         request.access,
         cluster.as_ref().map(|name| cx.arn_scope.cluster(name)),
     );
-    let home = cluster.filter(|_| cx.state.version() >= StateVersion::PROJECTS);
-    let document = home.as_ref().map_or_else(
+    let document = cluster.as_ref().map_or_else(
         || homeless.clone(),
         |name| with_home(request.access, cx.arn_scope, name),
     );
@@ -69,11 +67,11 @@ pub fn create_user(
     }
     let mut user = entities::new(cx, EntityKind::User, &request.user_name, None)?;
     user.data.inline.insert(PRESET_POLICY.to_owned(), document);
-    match &home {
+    match &cluster {
         Some(home) => changes.put_owned(&user, home),
         None => changes.put(&user),
     }
-    if let Some(home) = home.filter(|_| request.access == Access::Cluster) {
+    if let Some(home) = cluster.filter(|_| request.access == Access::Cluster) {
         create_scheduler_role(cx, &home, changes)?;
     }
     Ok(response)

@@ -10,14 +10,12 @@ mod types;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
 pub use self::aliases::put_defaults;
 
 const NAME: &str = "kms";
-const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -27,28 +25,28 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: rows::needs,
     operations: &[
-        operation!(NAME, write, "CreateKey", "*", keys::create).since(SINCE),
+        operation!(NAME, write, "CreateKey", "*", keys::create),
         operation!(NAME, read, "DescribeKey", "key/{KeyId}", keys::describe),
         operation!(NAME, list, "ListKeys", "*", keys::list),
-        operation!(NAME, write, "EnableKey", "key/{KeyId}", keys::switch).since(SINCE),
-        operation!(NAME, write, "DisableKey", "key/{KeyId}", keys::switch).since(SINCE),
-        operation!(NAME, write, "UpdateKeyDescription", "key/{KeyId}", keys::set_description).since(SINCE),
+        operation!(NAME, write, "EnableKey", "key/{KeyId}", keys::switch),
+        operation!(NAME, write, "DisableKey", "key/{KeyId}", keys::switch),
+        operation!(NAME, write, "UpdateKeyDescription", "key/{KeyId}", keys::set_description),
         operation!(NAME, read, "GetKeyPolicy", "key/{KeyId}", keys::policy),
-        operation!(NAME, write, "PutKeyPolicy", "key/{KeyId}", keys::set_policy).since(SINCE),
-        operation!(NAME, write, "EnableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
-        operation!(NAME, write, "DisableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
+        operation!(NAME, write, "PutKeyPolicy", "key/{KeyId}", keys::set_policy),
+        operation!(NAME, write, "EnableKeyRotation", "key/{KeyId}", keys::set_rotation),
+        operation!(NAME, write, "DisableKeyRotation", "key/{KeyId}", keys::set_rotation),
         operation!(NAME, read, "GetKeyRotationStatus", "key/{KeyId}", keys::rotation),
-        operation!(NAME, write, "ScheduleKeyDeletion", "key/{KeyId}", keys::schedule_deletion).since(SINCE),
-        operation!(NAME, write, "CancelKeyDeletion", "key/{KeyId}", keys::cancel_deletion).since(SINCE),
-        operation!(NAME, tag, "TagResource", "key/{KeyId}", rows::find_tagged).since(SINCE),
-        operation!(NAME, untag, "UntagResource", "key/{KeyId}", rows::find_tagged).since(SINCE),
+        operation!(NAME, write, "ScheduleKeyDeletion", "key/{KeyId}", keys::schedule_deletion),
+        operation!(NAME, write, "CancelKeyDeletion", "key/{KeyId}", keys::cancel_deletion),
+        operation!(NAME, tag, "TagResource", "key/{KeyId}", rows::find_tagged),
+        operation!(NAME, untag, "UntagResource", "key/{KeyId}", rows::find_tagged),
         operation!(NAME, list_tags, "ListResourceTags", "key/{KeyId}", rows::find_tagged),
-        operation!(NAME, write, "CreateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}"]).since(SINCE),
-        operation!(NAME, write, "UpdateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}", "key/{AliasName}"]).since(SINCE),
-        operation!(NAME, write, "DeleteAlias", "{AliasName}", aliases::delete).also(&["key/{AliasName}"]).since(SINCE),
+        operation!(NAME, write, "CreateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}"]),
+        operation!(NAME, write, "UpdateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}", "key/{AliasName}"]),
+        operation!(NAME, write, "DeleteAlias", "{AliasName}", aliases::delete).also(&["key/{AliasName}"]),
         operation!(NAME, list, "ListAliases", "*", aliases::list),
-        operation!(NAME, write, "CreateGrant", "key/{KeyId}", grants::create).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "CreateGrant", "key/{KeyId}", grants::create),
         operation!(NAME, list, "ListGrants", "key/{KeyId}", grants::list),
-        operation!(NAME, write, "RevokeGrant", "key/{KeyId}", grants::revoke).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "RevokeGrant", "key/{KeyId}", grants::revoke),
     ],
 };

@@ -5,9 +5,9 @@
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
+use quorate_core::State;
 use quorate_core::members::Members;
 use quorate_core::table::RowKey;
-use quorate_core::{State, StateVersion, version};
 use quorate_proto::monitoring::node_request::Kind as Ask;
 use quorate_responses::admin;
 use quorate_services_base::context::{Context, Intent, json_body};
@@ -33,8 +33,6 @@ pub async fn distribute(
     input: Input,
 ) -> Result<Bytes, Exception> {
     let request: DistributeRequest = input.read()?;
-    version::admit(cx.state, StateVersion::RESILIENCE)
-        .map_err(|why| Exception::invalid_parameter(why.to_string()))?;
     if !Settings::of(cx.state).is_closed {
         return Err(Exception::invalid_parameter(
             "Only a closed cluster can rotate its key file. See: quorate secure",

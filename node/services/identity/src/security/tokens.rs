@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::time::timestamp;
 use quorate_core::ids::{ClusterName, InstanceId};
-use quorate_core::{Millis, State, StateVersion};
+use quorate_core::{Millis, State};
 use quorate_pki::{JoinToken, MachineRole};
 use quorate_resources::sites::check_site_name;
 use quorate_responses::admin;
@@ -134,7 +134,7 @@ pub fn create(
         (_, None) => false,
     };
     if let Some(site) = &request.site {
-        check_site(cx, site, cluster.is_some())?;
+        check_site(site, cluster.is_some())?;
     }
     let mut token = new(cx, cluster, cx.caller.arn.clone(), ttl_s * 1000);
     token.data.site = request.site;
@@ -145,14 +145,12 @@ pub fn create(
     Ok(shown(cx, &token))
 }
 
-fn check_site(cx: &Context<'_>, site: &str, is_for_agents: bool) -> Result<(), Exception> {
+fn check_site(site: &str, is_for_agents: bool) -> Result<(), Exception> {
     if !is_for_agents {
         return Err(Exception::invalid_parameter(
             "site can be set only on a token for agents.",
         ));
     }
-    quorate_core::version::admit(cx.state, StateVersion::SITES)
-        .map_err(|why| Exception::client(format!("A token cannot name a site yet: {why}.")))?;
     check_site_name(site).map_err(Exception::invalid_parameter)
 }
 

@@ -4,7 +4,6 @@ use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::policy::PolicyKind;
 use quorate_aws::sigv4::{SessionScope, SessionTag};
-use quorate_core::{StateVersion, version};
 use quorate_services_base::access::{KeyStamp, Need, each_named};
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::{Entity, EntityKind, default_document};
@@ -165,10 +164,6 @@ fn session_tags(
             ),
         ));
     }
-    if !tags.is_empty() {
-        version::admit(cx.state, StateVersion::CLIENTS)
-            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
-    }
     Ok(tags)
 }
 
@@ -235,10 +230,6 @@ pub(super) fn session_policies(
         issued_at: Some(cx.now),
         ..SessionScope::default()
     };
-    if scope.has_policies() {
-        version::admit(cx.state, StateVersion::SECURITY)
-            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
-    }
     if scope
         .policy
         .iter()

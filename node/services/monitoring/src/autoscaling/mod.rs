@@ -12,12 +12,10 @@ mod types;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
 const NAME: &str = "application-autoscaling";
-const SINCE: StateVersion = StateVersion::AUTOMATION;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -27,18 +25,18 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: targets::needs,
     operations: &[
-        operation!(NAME, write, "RegisterScalableTarget", "scalable-target/{ResourceId}", targets::register).since(SINCE),
-        operation!(NAME, write, "DeregisterScalableTarget", "scalable-target/{ResourceId}", targets::deregister).since(SINCE),
+        operation!(NAME, write, "RegisterScalableTarget", "scalable-target/{ResourceId}", targets::register),
+        operation!(NAME, write, "DeregisterScalableTarget", "scalable-target/{ResourceId}", targets::deregister),
         operation!(NAME, list, "DescribeScalableTargets", "*", targets::describe).point_in_time(),
-        operation!(NAME, write, "PutScalingPolicy", "scalable-target/{ResourceId}", policies::put).since(SINCE),
-        operation!(NAME, write, "DeleteScalingPolicy", "scalable-target/{ResourceId}", policies::delete).since(SINCE),
+        operation!(NAME, write, "PutScalingPolicy", "scalable-target/{ResourceId}", policies::put),
+        operation!(NAME, write, "DeleteScalingPolicy", "scalable-target/{ResourceId}", policies::delete),
         operation!(NAME, list, "DescribeScalingPolicies", "*", policies::describe).point_in_time(),
-        operation!(NAME, write, "PutScheduledAction", "scalable-target/{ResourceId}", actions::put).since(SINCE),
-        operation!(NAME, write, "DeleteScheduledAction", "scalable-target/{ResourceId}", actions::delete).since(SINCE),
+        operation!(NAME, write, "PutScheduledAction", "scalable-target/{ResourceId}", actions::put),
+        operation!(NAME, write, "DeleteScheduledAction", "scalable-target/{ResourceId}", actions::delete),
         operation!(NAME, list, "DescribeScheduledActions", "*", actions::describe).point_in_time(),
         operation!(NAME, list, "DescribeScalingActivities", "*", activities::describe).point_in_time(),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", targets::find_tagged).point_in_time(),
-        operation!(NAME, tag, "TagResource", "{ResourceARN}", targets::find_tagged).since(SINCE),
-        operation!(NAME, untag, "UntagResource", "{ResourceARN}", targets::find_tagged).since(SINCE),
+        operation!(NAME, tag, "TagResource", "{ResourceARN}", targets::find_tagged),
+        operation!(NAME, untag, "UntagResource", "{ResourceARN}", targets::find_tagged),
     ],
 };

@@ -112,16 +112,6 @@ fn check_tracking(
         ));
     }
     queries::tracked_metric(configuration, resource_id)?;
-    if configuration
-        .custom
-        .as_ref()
-        .is_some_and(|it| it.metrics.iter().flatten().next().is_some())
-    {
-        quorate_services_base::request::check_version(
-            cx.state,
-            quorate_core::StateVersion::CLIENTS,
-        )?;
-    }
     check_label(cx, configuration)
 }
 

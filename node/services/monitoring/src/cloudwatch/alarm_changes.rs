@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::Exception;
 use quorate_aws::time::timestamp;
-use quorate_core::{Millis, State, StateVersion};
+use quorate_core::Millis;
 use quorate_resources::cloudwatch::{Alarm, AlarmStatus};
 use quorate_resources::without_nulls;
 use quorate_services_automation::automation::runs::RunHistory;
@@ -39,17 +39,11 @@ impl Resource for AlarmChange {
     const KIND: &'static str = "cloudwatch:alarm-change";
 }
 
-/// The sequence number that orders an alarm's changes. `None` while some node is too old to know this kind of row.
-#[must_use]
-pub fn place(state: &State) -> Option<u64> {
-    (state.version() >= StateVersion::NOTIFICATIONS).then(|| state.applied_index())
-}
-
-/// Queues a change, unless the alarm's state is the same as in `before`.
-pub fn queue(place: Option<u64>, mut before: AlarmStatus, alarm: &Alarm, changes: &mut Changes) {
-    let Some(place) = place.filter(|_| before.state_value != alarm.status.state_value) else {
+/// Queues a change, unless the alarm's state is the same as in `before`. `place` is the applied index, which orders the changes.
+pub fn queue(place: u64, mut before: AlarmStatus, alarm: &Alarm, changes: &mut Changes) {
+    if before.state_value == alarm.status.state_value {
         return;
-    };
+    }
     let mut alarm = alarm.clone();
     (alarm.status.history, before.history) = Default::default();
     let mut record = Record::new(

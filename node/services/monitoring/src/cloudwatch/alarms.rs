@@ -253,12 +253,6 @@ fn check_metric(cx: &Context<'_>, request: &PutMetricAlarmInput) -> Result<(), E
             "Metrics cannot be used together with Namespace, MetricName, Dimensions, Period or a statistic.",
         ));
     }
-    if !request.metrics.is_empty() || request.extended_statistic.is_some() {
-        quorate_services_base::request::check_version(
-            cx.state,
-            quorate_core::StateVersion::CLIENTS,
-        )?;
-    }
     quorate_services_base::request::check_size("Metrics", &request.metrics, QUERIES_BYTES_MAX)?;
     super::metric_data::check_account(cx, &request.metrics)
 }
@@ -323,7 +317,7 @@ pub(super) fn set_state(
     let before = alarm.data.status.clone();
     set(&mut alarm.data, state, &request.state_reason, cx.now);
     alarm.data.status.state_reason_data = data.map(str::to_owned);
-    alarm_changes::queue(alarm_changes::place(cx.state), before, &alarm.data, changes);
+    alarm_changes::queue(cx.state.applied_index(), before, &alarm.data, changes);
     changes.put(&alarm);
     Ok(Empty {})
 }

@@ -14,7 +14,6 @@ pub mod usage;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
@@ -23,7 +22,6 @@ pub use self::builtin::{Points, UsageLabels, WARM_CPU};
 pub use self::series::SeriesStore;
 
 const NAME: &str = "cloudwatch";
-const SINCE: StateVersion = StateVersion::MONITORING;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -37,20 +35,20 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, monitor, "GetMetricData", "*", metric_data::get),
         operation!(NAME, monitor, "GetMetricStatistics", "*", metrics::get_statistics),
         operation!(NAME, monitor_list, "ListMetrics", "*", metrics::list),
-        operation!(NAME, write, "PutMetricAlarm", "alarm:{AlarmName}", alarms::put).since(SINCE),
-        operation!(NAME, write, "DeleteAlarms", "alarm:{AlarmNames}", alarms::delete).since(SINCE),
+        operation!(NAME, write, "PutMetricAlarm", "alarm:{AlarmName}", alarms::put),
+        operation!(NAME, write, "DeleteAlarms", "alarm:{AlarmNames}", alarms::delete),
         operation!(NAME, list, "DescribeAlarms", "alarm:{AlarmNames}", alarms::describe).point_in_time(),
         operation!(NAME, read, "DescribeAlarmsForMetric", "*", alarms::describe_for_metric),
         operation!(NAME, list, "DescribeAlarmHistory", "alarm:{AlarmName}", alarms::describe_history),
-        operation!(NAME, write, "SetAlarmState", "alarm:{AlarmName}", alarms::set_state).since(SINCE),
-        operation!(NAME, write, "EnableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
-        operation!(NAME, write, "DisableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
+        operation!(NAME, write, "SetAlarmState", "alarm:{AlarmName}", alarms::set_state),
+        operation!(NAME, write, "EnableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions),
+        operation!(NAME, write, "DisableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", alarms::find_tagged),
-        operation!(NAME, tag, "TagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),
-        operation!(NAME, untag, "UntagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),
-        operation!(NAME, write, "PutDashboard", "dashboard/{DashboardName}", dashboards::put).stored_only("The dashboard is not displayed anywhere. Use the console or Grafana instead.").since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, tag, "TagResource", "{ResourceARN}", alarms::find_tagged),
+        operation!(NAME, untag, "UntagResource", "{ResourceARN}", alarms::find_tagged),
+        operation!(NAME, write, "PutDashboard", "dashboard/{DashboardName}", dashboards::put).stored_only("The dashboard is not displayed anywhere. Use the console or Grafana instead."),
         operation!(NAME, read, "GetDashboard", "dashboard/{DashboardName}", dashboards::get),
         operation!(NAME, list, "ListDashboards", "*", dashboards::list),
-        operation!(NAME, write, "DeleteDashboards", "dashboard/{DashboardNames}", dashboards::delete).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "DeleteDashboards", "dashboard/{DashboardNames}", dashboards::delete),
     ],
 };

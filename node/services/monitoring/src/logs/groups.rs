@@ -9,7 +9,7 @@ use quorate_resources::Empty;
 use quorate_services_base::context::Context;
 use quorate_services_base::monitoring::Monitoring;
 use quorate_services_base::records::{Changes, Record};
-use quorate_services_base::request::{Given as _, check_upgraded, error};
+use quorate_services_base::request::{Given as _, error};
 
 use super::metric_filters::MetricFilter;
 use super::rows::{self, Group};
@@ -77,10 +77,6 @@ pub(super) fn create(
         request.kms_key_id.filter(|id| !id.is_empty()),
         request.log_group_class.filter(|class| class != STANDARD),
     );
-    check_upgraded(
-        cx.state,
-        group.data.kms_key_id.is_some() || group.data.class.is_some(),
-    )?;
     group.tag(request.tags)?;
     changes.put(&group);
     Ok(Empty {})

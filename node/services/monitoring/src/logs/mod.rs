@@ -13,7 +13,6 @@ mod types;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
@@ -21,7 +20,6 @@ pub use self::destination::{Destination, MissingGroup};
 pub use self::rows::Retention;
 
 const NAME: &str = "logs";
-const SINCE: StateVersion = StateVersion::MONITORING;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -31,32 +29,32 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::InvalidParameter),
     needs: rows::needs,
     operations: &[
-        operation!(NAME, write, "CreateLogGroup", "log-group:{logGroupName}:log-stream:", groups::create).since(SINCE),
-        operation!(NAME, write, "DeleteLogGroup", "log-group:{logGroupName}:log-stream:", groups::delete).since(SINCE),
+        operation!(NAME, write, "CreateLogGroup", "log-group:{logGroupName}:log-stream:", groups::create),
+        operation!(NAME, write, "DeleteLogGroup", "log-group:{logGroupName}:log-stream:", groups::delete),
         operation!(NAME, monitor_list, "DescribeLogGroups", "log-group::log-stream:", groups::describe),
-        operation!(NAME, write, "PutRetentionPolicy", "log-group:{logGroupName}:log-stream:", groups::set_retention).since(SINCE),
-        operation!(NAME, write, "DeleteRetentionPolicy", "log-group:{logGroupName}:log-stream:", groups::delete_retention).since(SINCE),
-        operation!(NAME, write, "PutLogGroupDeletionProtection", "log-group:{logGroupIdentifier}:log-stream:", groups::set_protection).since(SINCE),
-        operation!(NAME, write, "CreateLogStream", "log-group:{logGroupName}:log-stream:{logStreamName}", streams::create).since(SINCE),
-        operation!(NAME, write, "DeleteLogStream", "log-group:{logGroupName}:log-stream:{logStreamName}", streams::delete).since(SINCE),
+        operation!(NAME, write, "PutRetentionPolicy", "log-group:{logGroupName}:log-stream:", groups::set_retention),
+        operation!(NAME, write, "DeleteRetentionPolicy", "log-group:{logGroupName}:log-stream:", groups::delete_retention),
+        operation!(NAME, write, "PutLogGroupDeletionProtection", "log-group:{logGroupIdentifier}:log-stream:", groups::set_protection),
+        operation!(NAME, write, "CreateLogStream", "log-group:{logGroupName}:log-stream:{logStreamName}", streams::create),
+        operation!(NAME, write, "DeleteLogStream", "log-group:{logGroupName}:log-stream:{logStreamName}", streams::delete),
         operation!(NAME, monitor_list, "DescribeLogStreams", "log-group:{logGroupName}:log-stream:", streams::describe),
         operation!(NAME, monitor, "PutLogEvents", "log-group:{logGroupName}:log-stream:{logStreamName}", events::put),
         operation!(NAME, monitor, "GetLogEvents", "log-group:{logGroupName}:log-stream:{logStreamName}", events::get),
         operation!(NAME, monitor, "FilterLogEvents", "log-group:{logGroupName}:log-stream:", events::filter),
         operation!(NAME, list_tags, "ListTagsForResource", "{resourceArn}", rows::find_tagged),
-        operation!(NAME, tag, "TagResource", "{resourceArn}", rows::find_tagged).since(SINCE),
-        operation!(NAME, untag, "UntagResource", "{resourceArn}", rows::find_tagged).since(SINCE),
+        operation!(NAME, tag, "TagResource", "{resourceArn}", rows::find_tagged),
+        operation!(NAME, untag, "UntagResource", "{resourceArn}", rows::find_tagged),
         operation!(NAME, list_tags, "ListTagsLogGroup", "log-group:{logGroupName}:log-stream:", rows::find_tagged),
-        operation!(NAME, tag, "TagLogGroup", "log-group:{logGroupName}:log-stream:", rows::find_tagged).since(SINCE),
-        operation!(NAME, write, "UntagLogGroup", "log-group:{logGroupName}:log-stream:", groups::untag).since(SINCE),
-        operation!(NAME, write, "AssociateKmsKey", "log-group:{logGroupName}:log-stream:", groups::set_key).stored_only("Logs are not encrypted with the KMS key.").since(StateVersion::NOTIFICATIONS),
-        operation!(NAME, write, "DisassociateKmsKey", "log-group:{logGroupName}:log-stream:", groups::set_key).since(StateVersion::NOTIFICATIONS),
-        operation!(NAME, write, "PutMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::put).since(StateVersion::NOTIFICATIONS),
-        operation!(NAME, write, "DeleteMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::delete).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, tag, "TagLogGroup", "log-group:{logGroupName}:log-stream:", rows::find_tagged),
+        operation!(NAME, write, "UntagLogGroup", "log-group:{logGroupName}:log-stream:", groups::untag),
+        operation!(NAME, write, "AssociateKmsKey", "log-group:{logGroupName}:log-stream:", groups::set_key).stored_only("Logs are not encrypted with the KMS key."),
+        operation!(NAME, write, "DisassociateKmsKey", "log-group:{logGroupName}:log-stream:", groups::set_key),
+        operation!(NAME, write, "PutMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::put),
+        operation!(NAME, write, "DeleteMetricFilter", "log-group:{logGroupName}:log-stream:", metric_filters::delete),
         operation!(NAME, list, "DescribeMetricFilters", "log-group:{logGroupName}:log-stream:", metric_filters::describe),
         operation!(NAME, read, "TestMetricFilter", "*", metric_filters::test).expensive(),
-        operation!(NAME, write, "PutResourcePolicy", "*", resource_policies::put).stored_only("The policy allows nothing. Only IAM policies decide who may write logs.").since(StateVersion::CLIENTS),
+        operation!(NAME, write, "PutResourcePolicy", "*", resource_policies::put).stored_only("The policy allows nothing. Only IAM policies decide who may write logs."),
         operation!(NAME, list, "DescribeResourcePolicies", "*", resource_policies::describe),
-        operation!(NAME, write, "DeleteResourcePolicy", "*", resource_policies::delete).since(StateVersion::CLIENTS),
+        operation!(NAME, write, "DeleteResourcePolicy", "*", resource_policies::delete),
     ],
 };

@@ -19,76 +19,69 @@ pub(super) async fn scan(
     mut warnings: Option<&mut Vec<String>>,
 ) -> Result<LogPage, Exception> {
     if query.until.is_some() {
-        return Ok(within(
-            query.until.clone(),
-            Vec::new(),
-            pass(nodes, &mut warnings, query.clone()).await?,
-        ));
+        let page = ask_all_nodes(nodes, &mut warnings, query.clone()).await?;
+        return Ok(with_covered_ends(page, query.until.clone(), Vec::new()));
     }
     let from = query.from.clone().unwrap_or_default();
-    let first = pass(
-        nodes,
-        &mut warnings,
-        LogQuery {
-            from: Some(from.clone()),
-            until: Some(Positions::default()),
-            ..query.clone()
-        },
-    )
-    .await?;
-    if first
-        .ends
-        .iter()
-        .flat_map(|ends| &ends.ends)
-        .all(|(source, end)| from.ends.get(source) >= Some(end))
-    {
-        return Ok(first);
+    let only_ends = LogQuery {
+        from: Some(from.clone()),
+        until: Some(Positions::default()),
+        ..query.clone()
+    };
+    let found = ask_all_nodes(nodes, &mut warnings, only_ends).await?;
+    let mut ends = found.ends.iter().flat_map(|positions| &positions.ends);
+    let has_new_blocks = ends.any(|(source, end)| from.ends.get(source) < Some(end));
+    if !has_new_blocks {
+        return Ok(found);
     }
-    let second = pass(
-        nodes,
-        &mut warnings,
-        LogQuery {
-            until: first.ends.clone(),
-            ..query.clone()
-        },
-    )
-    .await?;
-    Ok(within(first.ends, first.ended, second))
+    let up_to_ends = LogQuery {
+        until: found.ends.clone(),
+        ..query.clone()
+    };
+    let page = ask_all_nodes(nodes, &mut warnings, up_to_ends).await?;
+    Ok(with_covered_ends(page, found.ends, found.ended))
 }
 
-/// Asks every node once.
-async fn pass(
+/// Sends the query to every node once, and merges their pages.
+async fn ask_all_nodes(
     nodes: &dyn Monitoring,
     warnings: &mut Option<&mut Vec<String>>,
     query: LogQuery,
 ) -> Result<LogPage, Exception> {
     let replies = nodes.ask_all(Ask::Scan(query.clone())).await;
-    let replies = match warnings.as_mut().filter(|_| !replies.replies.is_empty()) {
-        Some(warnings) => {
+    let replies = match warnings {
+        Some(warnings) if !replies.replies.is_empty() => {
             warnings.extend(replies.incompleteness());
             replies.replies
         }
-        None => replies.complete()?,
+        _ => replies.complete()?,
     };
-    Ok(merge_pages(
-        &query,
-        replies.into_iter().filter_map(|reply| reply.page).collect(),
-    ))
+    let pages = replies.into_iter().filter_map(|reply| reply.page).collect();
+    Ok(merge_pages(&query, pages))
 }
 
-/// Completes the page of a pass up to `until`. If the only node that received a block has since died, that block is left to a later read.
-fn within(mut until: Option<Positions>, mut ended: Vec<u64>, page: LogPage) -> LogPage {
-    let held = page.ends.clone().unwrap_or_default().ends;
-    for (source, end) in until.iter_mut().flat_map(|until| &mut until.ends) {
-        let held = held.get(source).copied().unwrap_or(0);
-        if held < *end {
-            *end = held;
-            ended.retain(|one| one != source);
+/// Records in `page` how far it covers each source: up to the `requested` position, or less if the nodes store less. That happens
+/// when the only node that received a block has since died. The block is then left to a later read, and its source does not count
+/// as one of the `finished_sources`.
+fn with_covered_ends(
+    page: LogPage,
+    mut requested: Option<Positions>,
+    mut finished_sources: Vec<u64>,
+) -> LogPage {
+    let stored_ends = page.ends.clone().unwrap_or_default().ends;
+    for (source, end) in requested
+        .iter_mut()
+        .flat_map(|positions| &mut positions.ends)
+    {
+        let stored_end = stored_ends.get(source).copied().unwrap_or(0);
+        if stored_end < *end {
+            *end = stored_end;
+            finished_sources.retain(|finished| finished != source);
         }
     }
     LogPage {
-        ends: until,
-        ended,
+        ends: requested,
+        ended: finished_sources,
         ..page
     }
 }
@@ -102,14 +95,14 @@ pub(super) async fn scan_until_full(
 ) -> Result<LogPage, Exception> {
     let mut page = scan(nodes, query, warnings.as_deref_mut()).await?;
     for _ in 0..rounds {
-        let Some(after) = page
-            .resume_after
-            .filter(|after| page.events.last().and_then(|event| event.key) != Some(*after))
-        else {
+        // A full page resumes after its last event. A page that ran out of time resumes where the search has got to.
+        let last_event = page.events.last().and_then(|event| event.key);
+        let has_timed_out = page.resume_after.is_some() && page.resume_after != last_event;
+        if !has_timed_out {
             break;
-        };
+        }
         let rest = LogQuery {
-            after: Some(after),
+            after: page.resume_after,
             until: page.ends.clone(),
             ..query.clone()
         };

@@ -8,9 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
-use quorate_core::{StateVersion, version};
 use quorate_logstore::Pattern;
 use quorate_proto::monitoring::{LogPage, LogQuery};
 use quorate_responses::admin;
@@ -54,8 +53,6 @@ pub async fn read(
     input: Input,
 ) -> Result<Bytes, Exception> {
     let request: Request = input.read()?;
-    version::admit(cx.state, StateVersion::MONITORING)
-        .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
     validate(&request)?;
     let cursor = request.next_token.as_deref().map(decode).transpose()?;
     let tail = request.tail.filter(|_| cursor.is_none());

@@ -123,7 +123,7 @@ pub(super) fn request(
             Source::ClusterCa
         },
     )?;
-    add_names(cx, &request, is_acme, &mut record.data.names)?;
+    add_names(&request, is_acme, &mut record.data.names)?;
     if let Some(other) = request
         .key_algorithm
         .given()
@@ -136,9 +136,6 @@ pub(super) fn request(
     record.data.key_algorithm = request
         .key_algorithm
         .filter(|given| given != PrivateKey::ALGORITHMS[0]);
-    if record.data.key_algorithm.is_some() {
-        quorate_services_base::stable_addresses::check_version(cx.state)?;
-    }
     record.data.requested = members!(request => Requested { validation_method, certificate_authority_arn, options, idempotency_token });
     let is_same = |other: &Record<Certificate>| {
         (&other.data.requested, &other.data.names) == (&record.data.requested, &record.data.names)
@@ -167,7 +164,6 @@ pub(super) fn request(
 
 /// Validates the requested domain names, and adds each to `names` once, in lower case.
 fn add_names(
-    cx: &Context<'_>,
     request: &RequestCertificateRequest,
     is_acme: bool,
     names: &mut Vec<String>,
@@ -192,7 +188,6 @@ fn add_names(
                 "A wildcard name from an ACME directory without the ValidationMethod DNS",
             ));
         }
-        quorate_services_base::request::check_upgraded(cx.state, is_acme && host != name)?;
         if !names.contains(&name) {
             names.push(name);
         }

@@ -9,7 +9,6 @@ pub mod validation;
 use quorate_aws::arn;
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::access::{Need, by_template};
 use quorate_services_base::context::Context;
 use quorate_services_base::operation::{Operation, ServiceDefinition, embedded_model};
@@ -20,7 +19,6 @@ pub use self::rows::ProxyCertificate;
 pub use self::rows::in_use;
 
 const NAME: &str = "acm";
-const SINCE: StateVersion = StateVersion::BALANCING;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -30,14 +28,14 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs,
     operations: &[
-        operation!(NAME, write, "ImportCertificate", "{CertificateArn}", certificates::import).since(SINCE),
-        operation!(NAME, write, "RequestCertificate", "*", certificates::request).since(SINCE),
+        operation!(NAME, write, "ImportCertificate", "{CertificateArn}", certificates::import),
+        operation!(NAME, write, "RequestCertificate", "*", certificates::request),
         operation!(NAME, read, "DescribeCertificate", "{CertificateArn}", certificates::describe),
         operation!(NAME, read, "GetCertificate", "{CertificateArn}", certificates::get),
         operation!(NAME, list, "ListCertificates", "*", certificates::list).point_in_time(),
-        operation!(NAME, write, "DeleteCertificate", "{CertificateArn}", certificates::delete).since(SINCE),
-        operation!(NAME, write, "AddTagsToCertificate", "{CertificateArn}", certificates::add_tags).since(SINCE),
-        operation!(NAME, write, "RemoveTagsFromCertificate", "{CertificateArn}", certificates::remove_tags).since(SINCE),
+        operation!(NAME, write, "DeleteCertificate", "{CertificateArn}", certificates::delete),
+        operation!(NAME, write, "AddTagsToCertificate", "{CertificateArn}", certificates::add_tags),
+        operation!(NAME, write, "RemoveTagsFromCertificate", "{CertificateArn}", certificates::remove_tags),
         operation!(NAME, list_tags, "ListTagsForCertificate", "{CertificateArn}", rows::find_tagged),
     ],
 };

@@ -50,8 +50,7 @@ fn zone_of(state: &State, name: &str) -> Option<String> {
 /// Whether each name has its record in a zone here.
 #[must_use]
 pub fn is_complete(state: &State, names: &[String]) -> bool {
-    state.version() >= quorate_core::StateVersion::NOTIFICATIONS
-        && names.iter().all(|name| zone_of(state, name).is_some())
+    names.iter().all(|name| zone_of(state, name).is_some())
 }
 
 /// Replaces the certificate's TXT values with `wanted`, which holds pairs of a name and a value. Other TXT values are kept.

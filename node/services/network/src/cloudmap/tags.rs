@@ -72,7 +72,6 @@ pub(super) fn apply(
     data.stable_address = match tag.map(|tag| tag.value.as_str()) {
         None | Some("false") => None,
         Some("true") if data.records().iter().any(|record| record.r#type == "A") => {
-            stable_addresses::check_version(cx.state)?;
             let name = format!(
                 "{}.{}",
                 data.name,
@@ -98,17 +97,12 @@ fn set_aliases(cx: &Context<'_>, service: &mut Record<Service>) -> Result<(), Ex
             .split_whitespace()
             .map(move |group| format!("{name} {group}"))
     }));
-    if aliases.iter().any(|it| !service.data.aliases.contains(it)) {
-        quorate_services_base::request::check_version(
-            cx.state,
-            quorate_core::StateVersion::COMPOSE,
-        )?;
-        if !quorate_services_base::access::Subject::of(cx).is_unrestricted() {
-            return Err(Exception::new(
-                quorate_aws::exception::Kind::AccessDenied,
-                "Only an administrator can add an alias, because it can take any name from other tasks.",
-            ));
-        }
+    let adds_alias = aliases.iter().any(|it| !service.data.aliases.contains(it));
+    if adds_alias && !quorate_services_base::access::Subject::of(cx).is_unrestricted() {
+        return Err(Exception::new(
+            quorate_aws::exception::Kind::AccessDenied,
+            "Only an administrator can add an alias, because it can take any name from other tasks.",
+        ));
     }
     service.data.aliases = aliases;
     Ok(())

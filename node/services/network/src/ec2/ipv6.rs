@@ -10,7 +10,7 @@ use quorate_resources::ec2::{
 };
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
-use quorate_services_base::request::{Given as _, check_upgraded, error};
+use quorate_services_base::request::{Given as _, error};
 use sha2::{Digest as _, Sha256};
 
 use super::resource::{
@@ -24,7 +24,6 @@ fn add(
     association_id: String,
     ipv6_cidr_block: Ipv6Net,
 ) -> Result<(), Exception> {
-    check_upgraded(cx.state, true)?;
     if !set.is_empty() {
         return Err(error(
             "CidrLimitExceeded",

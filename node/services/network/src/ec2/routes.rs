@@ -364,12 +364,6 @@ fn target(cx: &Context<'_>, request: &CreateRouteRequest) -> Result<RouteTarget,
         &request.transit_gateway_id,
     ];
     let given = given.map(|it| it.given());
-    if given[3..].iter().any(Option::is_some) {
-        quorate_services_base::request::check_version(
-            cx.state,
-            quorate_core::StateVersion::CLIENTS,
-        )?;
-    }
     Ok(match given {
         [Some(id), None, None, None, None] if !id.starts_with(NAT_GATEWAY.of.prefix) => {
             RouteTarget::GatewayId(INTERNET_GATEWAY.get(cx, id)?.key.id)

@@ -135,8 +135,7 @@ fn insert(
         "load balancers",
     )?;
     apply_tags(cx, balancer)?;
-    if balancer.data.scheme == Scheme::Internal && stable_addresses::check_version(cx.state).is_ok()
-    {
+    if balancer.data.scheme == Scheme::Internal {
         balancer.data.stable_address = stable_addresses::allocate(cx.state, name, changes);
     }
     rows::lock_names(cx, changes);
@@ -262,9 +261,6 @@ pub(super) fn apply_tags(cx: &Context<'_>, balancer: &mut Balancer) -> Result<()
     balancer.data.hostnames = names.collect::<Option<_>>().ok_or_else(|| invalid(format!(
         "The tag {HOSTNAMES_TAG} is for application load balancers. It takes DNS names, separated by spaces; .example.com stands for all subdomains."
     )))?;
-    if !balancer.data.hostnames.is_empty() {
-        stable_addresses::check_version(cx.state)?;
-    }
     Ok(())
 }
 

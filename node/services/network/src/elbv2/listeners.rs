@@ -196,7 +196,6 @@ fn bind_address(
     let Some(tag) = listener.tags.iter().find(|tag| tag.key == ADDRESS_TAG) else {
         return Ok(None);
     };
-    quorate_services_base::request::check_version(cx.state, quorate_core::StateVersion::COMPOSE)?;
     let fits = !listener.data.protocol.is_http()
         && balancer.stable_address.is_none()
         && quorate_services_base::access::Subject::of(cx).is_unrestricted();

@@ -7,12 +7,10 @@ mod zones;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-use quorate_core::StateVersion;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
 const NAME: &str = "route53";
-const SINCE: StateVersion = StateVersion::ZONES;
 
 #[rustfmt::skip]
 pub static SERVICE: ServiceDefinition = ServiceDefinition {
@@ -22,13 +20,13 @@ pub static SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::Modeled("InvalidInput")),
     needs: rows::needs,
     operations: &[
-        operation!(NAME, write, "CreateHostedZone", "*", zones::create).since(SINCE).serialized(),
-        operation!(NAME, write, "DeleteHostedZone", "hostedzone/{Id}", zones::delete).since(SINCE).serialized(),
-        operation!(NAME, write, "UpdateHostedZoneComment", "hostedzone/{Id}", zones::update_comment).since(SINCE).serialized(),
-        operation!(NAME, write, "AssociateVPCWithHostedZone", "hostedzone/{HostedZoneId}", zones::associate).since(SINCE).serialized(),
-        operation!(NAME, write, "DisassociateVPCFromHostedZone", "hostedzone/{HostedZoneId}", zones::disassociate).since(SINCE).serialized(),
-        operation!(NAME, write, "ChangeTagsForResource", "hostedzone/{ResourceId}", zones::change_tags).since(SINCE).serialized().also(&["healthcheck/{ResourceId}"]),
-        operation!(NAME, write, "ChangeResourceRecordSets", "hostedzone/{HostedZoneId}", record_sets::change).since(SINCE).serialized(),
+        operation!(NAME, write, "CreateHostedZone", "*", zones::create).serialized(),
+        operation!(NAME, write, "DeleteHostedZone", "hostedzone/{Id}", zones::delete).serialized(),
+        operation!(NAME, write, "UpdateHostedZoneComment", "hostedzone/{Id}", zones::update_comment).serialized(),
+        operation!(NAME, write, "AssociateVPCWithHostedZone", "hostedzone/{HostedZoneId}", zones::associate).serialized(),
+        operation!(NAME, write, "DisassociateVPCFromHostedZone", "hostedzone/{HostedZoneId}", zones::disassociate).serialized(),
+        operation!(NAME, write, "ChangeTagsForResource", "hostedzone/{ResourceId}", zones::change_tags).serialized().also(&["healthcheck/{ResourceId}"]),
+        operation!(NAME, write, "ChangeResourceRecordSets", "hostedzone/{HostedZoneId}", record_sets::change).serialized(),
         operation!(NAME, read, "GetHostedZone", "hostedzone/{Id}", zones::get),
         operation!(NAME, read, "GetHostedZoneCount", "*", zones::count),
         operation!(NAME, read, "GetDNSSEC", "hostedzone/{HostedZoneId}", zones::dnssec),

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
-use quorate_core::{StateVersion, version};
 use quorate_resources::Resource as _;
 use quorate_resources::elbv2::LoadBalancer;
 use quorate_resources::route53::{
@@ -67,11 +66,6 @@ pub(super) fn change(
     }
     let balancers = Vec::from_iter(Record::<LoadBalancer>::list(cx.state, "").map(|one| one.data));
     for set in draft.changed.values().flatten() {
-        // Older releases cannot parse an escaped dot in a mailbox.
-        if set.r#type == RecordType::Soa && set.values.iter().any(|it| it.contains('\\')) {
-            version::admit(cx.state, StateVersion::PROJECTS)
-                .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
-        }
         draft.check_place(set)?;
         draft.check_alias(set, &balancers)?;
     }

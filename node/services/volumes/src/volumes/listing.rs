@@ -7,7 +7,7 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::ids::ClusterName;
 use quorate_core::restoration::Restoration;
-use quorate_core::{Millis, State, StateVersion};
+use quorate_core::{Millis, State};
 use quorate_proto::agent::SavedVolume;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
@@ -254,9 +254,9 @@ struct RefreshRequest {
     cluster: Option<String>,
 }
 
-/// The input of RefreshVolumeBackups: the cluster whose repositories are to be listed. `None` while some node could not store the result.
-pub fn to_refresh(cx: &Context<'_>, input: Input) -> Result<Option<ClusterName>, Exception> {
+/// The input of RefreshVolumeBackups: the cluster whose repositories are to be listed.
+pub fn to_refresh(cx: &Context<'_>, input: Input) -> Result<ClusterName, Exception> {
     let request: RefreshRequest = input.read()?;
     let cluster = quorate_services_base::clusters::existing(cx, request.cluster.as_deref())?;
-    Ok((cx.state.version() >= StateVersion::RESTORES).then(|| cluster.name.clone()))
+    Ok(cluster.name.clone())
 }

@@ -2,12 +2,10 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_at_most;
-use quorate_core::StateVersion;
 use quorate_resources::Empty;
 use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, refuse_members};
-use quorate_services_base::request::check_version;
 use quorate_services_base::{clusters, instances};
 use serde::Deserialize;
 
@@ -66,9 +64,6 @@ pub fn start(
         verifies_all: request.all_backups,
         ignores_replicas: false,
     };
-    if options != JobOptions::default() {
-        check_version(cx.state, StateVersion::RESTORES)?;
-    }
     check_members(kind, &request)?;
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let instance = |text: &String| {
@@ -194,7 +189,6 @@ pub fn configure(
 ) -> Result<Empty, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let users = Users::of(cx.state, cluster);
-    super::policy::check_readable(cx.state, &request.settings)?;
     let names = users.group(&request.name);
     let mut rows = vec![describe::existing(cx.state, cluster, &request.name)?];
     for name in &names[1..] {

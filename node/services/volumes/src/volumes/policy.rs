@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use quorate_aws::exception::Exception;
+use quorate_core::Millis;
 use quorate_core::documents::definition::features::STICKY_LABEL;
-use quorate_core::{Millis, State, StateVersion};
 use quorate_resources::copy_mark::PAUSE_LIMIT_REACHED;
 use quorate_services_base::json::{items, text};
 use quorate_services_base::schedule_expression::Expression;
@@ -313,27 +313,6 @@ pub(super) fn of_labels(volume: &Value) -> Settings {
             ))
         })
         .collect()
-}
-
-/// Rejects settings that some node of the cluster could not read.
-pub(super) fn check_readable(state: &State, settings: &Settings) -> Result<(), Exception> {
-    if settings.contains_key("verify") || settings.get("schedule").is_some_and(|it| it == "weekly")
-    {
-        quorate_services_base::request::check_version(state, StateVersion::RESTORES)?;
-    }
-    Ok(())
-}
-
-/// [`check_readable`] for the labels of a task definition.
-pub fn check_labels_readable(
-    state: &State,
-    definition: &Map<String, Value>,
-) -> Result<(), Exception> {
-    definition
-        .get("volumes")
-        .into_iter()
-        .flat_map(items)
-        .try_for_each(|it| check_readable(state, &of_labels(it)))
 }
 
 /// Rejects a task definition whose backup labels would have no effect.

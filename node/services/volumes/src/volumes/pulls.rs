@@ -14,9 +14,7 @@ use super::rows::{Job, JobKind, Phase, Step};
 fn awaited<'a>(state: &'a State, job: &Job) -> Vec<(&'a Task, DeploymentId)> {
     let target = job.target.and_then(|id| state.instance(&id));
     let Some(target) = target.filter(|it| {
-        job.phase() == Some(Phase::Pending)
-            && job.kind != JobKind::Recover
-            && can_pull_first(state, it)
+        job.phase() == Some(Phase::Pending) && job.kind != JobKind::Recover && can_pull_first(it)
     }) else {
         return Vec::new();
     };

@@ -1,7 +1,7 @@
 //! Exchanges job steps and their reports in agents' heartbeats, and decides which repository access a step grants.
 
 use quorate_core::ids::InstanceId;
-use quorate_core::{Command, Millis, State, StateVersion};
+use quorate_core::{Command, Millis, State};
 use quorate_proto::agent::findings::Pruning;
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{RepositoryFile, StepVolume, VolumeStep, VolumeStepReport};
@@ -187,9 +187,7 @@ fn wire_volume(
         // A move reads everything anyway.
         has_damage: job.kind == JobKind::Backup && !damaged_snapshots.is_empty(),
         damaged_snapshots,
-        uses_locks: is_external
-            && state.version() >= StateVersion::RESTORES
-            && may_change(state, job, volume, &row.data),
+        uses_locks: is_external && may_change(state, job, volume, &row.data),
         own_jobs: row.data.recent_jobs.clone(),
         delays_deletion: is_external && job.kind != JobKind::Delete,
         skips_damage: job.options.skips_damage,

@@ -1,8 +1,6 @@
-//! Tests specific to the sled engine: it writes a record once, and it opens a disk in the older chunk format.
+//! Tests specific to the sled engine: it writes a record once, and it notices damage.
 #![allow(clippy::unwrap_used)]
 
-use bytes::Bytes;
-use prost::Message;
 use quorate_proto::peer;
 use tempfile::TempDir;
 
@@ -211,89 +209,4 @@ fn a_frame_that_is_gone_is_noticed() {
         matches!(opened, Some(EngineError::Damaged { .. })),
         "{opened:?}"
     );
-}
-
-/// Encodes a metadata value as earlier versions did: format byte, checksum, body.
-fn old_note(message: &impl Message) -> Vec<u8> {
-    let body = message.encode_to_vec();
-    [&[1_u8][..], &crc32c::crc32c(&body).to_be_bytes(), &body].concat()
-}
-
-fn old_record(record: &Record) -> Vec<u8> {
-    let position = [record.term, record.leader, record.index].map(u64::to_be_bytes);
-    let body = [&position.concat()[..], &record.data].concat();
-    let length = u32::try_from(body.len()).unwrap().to_be_bytes();
-    let crc = crc32c::crc32c(&body).to_be_bytes();
-    [&[1_u8][..], &length, &crc, &body].concat()
-}
-
-/// Writes a disk as earlier versions did.
-fn old_disk(dir: &Path, chunks: &[&[Record]], vote: &peer::Vote, purged: &peer::LogId) {
-    let db = open_db(dir).unwrap();
-    for chunk in chunks {
-        let bytes: Vec<u8> = chunk.iter().flat_map(old_record).collect();
-        for (piece, value) in (0_u16..).zip(bytes.chunks(64 << 10)) {
-            let first = chunk[0].index.to_be_bytes();
-            let key = [&b"L"[..], &first, &piece.to_be_bytes()].concat();
-            db.insert(key, value).unwrap();
-        }
-    }
-    db.insert("M|vote", old_note(vote)).unwrap();
-    db.insert("M|purged", old_note(purged)).unwrap();
-    db.insert("Cany", old_note(vote)).unwrap();
-    db.flush().unwrap();
-}
-
-#[test]
-fn a_disk_from_before_there_were_frames_goes_on() {
-    let dir = TempDir::new().unwrap();
-    let vote = peer::Vote {
-        term: 1,
-        node: 2,
-        committed: true,
-    };
-    let purged = peer::LogId {
-        term: 1,
-        node: 0,
-        index: 4,
-    };
-    // One record is large enough to be stored in three pieces.
-    let size = |index| if index == 31 { 150_000 } else { 100 };
-    let mut records: Vec<Record> = (1..=40)
-        .map(|index| record(1, index, size(index)))
-        .collect();
-    let chunks = [
-        &records[..20],
-        &records[20..30],
-        &records[30..31],
-        &records[31..],
-    ];
-    old_disk(dir.path(), &chunks, &vote, &purged);
-
-    let (mut log, head) = SledLog::open(dir.path()).unwrap();
-    assert_eq!((head.vote, head.purged), (Some(vote), Some(purged)));
-    assert_eq!((head.first, head.last.unwrap().index), (Some(5), 40));
-    let named = Bytes::from(vote.encode_to_vec());
-    assert_eq!(head.catalogue.get("any"), Some(&named));
-    assert_eq!(log.read(5, 40, usize::MAX).unwrap(), records[4..]);
-
-    // A new leader truncates the log in the middle of a chunk.
-    let mut batch = Batch::default();
-    batch.truncate(25);
-    batch.append((25..=60).map(|index| record(2, index, 50)));
-    log.commit(&batch).unwrap();
-    records.truncate(24);
-    records.extend((25..=60).map(|index| record(2, index, 50)));
-
-    for (upto, chunks_left) in [(10, 6), (22, 5), (50, 0)] {
-        log.commit(&purging(upto)).unwrap();
-        assert_eq!(full_values(&log, b'L'), chunks_left, "purged up to {upto}");
-        drop(log);
-        let (again, head) = SledLog::open(dir.path()).unwrap();
-        assert_eq!((head.vote, head.first), (Some(vote), Some(upto + 1)));
-        assert_eq!(head.catalogue.get("any"), Some(&named));
-        let left = again.read(upto + 1, 60, usize::MAX).unwrap();
-        assert_eq!(left, records[usize::try_from(upto).unwrap()..]);
-        log = again;
-    }
 }

@@ -170,7 +170,7 @@ fn split(mut input: Input) -> (Map<String, Value>, Map<String, Value>) {
 /// The definition, if agents can run it.
 pub(super) fn runnable<'a>(cx: &Context<'a>, text: &str) -> Result<&'a TaskDefinition, Exception> {
     let definition = definitions::usable(cx, text)?;
-    unsupported::check_runnable(cx, definition)?;
+    unsupported::check_runnable(definition)?;
     quorate_services_identity::iam::task_roles::TaskRoles::of(cx)
         .check(&definition.features().roles)?;
     Ok(definition)

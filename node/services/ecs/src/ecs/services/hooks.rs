@@ -2,7 +2,6 @@
 //! code decides whether the hook succeeds.
 
 use quorate_aws::exception::Exception;
-use quorate_core::StateVersion;
 use quorate_core::documents::{Document, HookTask, PauseHook, Stage};
 use quorate_core::state::TaskDefinition;
 use quorate_services_base::access::Author;
@@ -130,7 +129,7 @@ impl Hook {
             .cloned()
             .unwrap_or_default();
         TaskOverrides::parse(&overrides, &definition.spec)?;
-        let needs_author = own.is_some() && cx.state.version() >= StateVersion::RESILIENCE;
+        let needs_author = own.is_some();
         Ok(HookTask {
             author: needs_author
                 .then(|| Author::of(cx))

@@ -38,8 +38,7 @@ pub(super) fn balancing(
         .and_then(|one| cx.state.revision(one.completed?))
         .map(|one| &one.spec.balancing);
     let given = of_revision.get(MEMBER).map(items).unwrap_or_default();
-    let has_optional_ports = cx.state.version() >= quorate_core::StateVersion::COMPOSE
-        && definition.spec.extensions().optional_ports;
+    let has_optional_ports = definition.spec.extensions().optional_ports;
     check_count(given.len(), has_optional_ports)?;
     check_strategy(strategy.as_ref(), of_revision)?;
     if let (Some(_), Some(name)) = (&strategy, definition.spec.sticky_volumes.first()) {

@@ -1,13 +1,18 @@
-//! The gate between the rules of release 0.3 and the current rules.
+//! What the code knows of earlier releases: the rules that replay their logs, and the gate between release 0.3 and the current rules.
 //!
 //! The current rules restrict traffic and placement that 0.3 allowed. When the state version rises in a cluster that is in use, a
 //! row marks the migration as pending. The leader then writes the resources that keep existing connections, and deletes the row.
 
+mod replay;
+
 use quorate_resources::Empty;
+
+pub(crate) use self::replay::Rule;
 
 use crate::documents::Document;
 use crate::table::{RowKey, RowValue, Transaction};
-use crate::{State, StateVersion};
+use crate::version::Raise;
+use crate::{Command, State, StateVersion};
 
 const PENDING: &str = "quorate:pending-migration";
 
@@ -15,6 +20,16 @@ const PENDING: &str = "quorate:pending-migration";
 #[must_use]
 pub fn pending_key() -> RowKey {
     RowKey::new(PENDING, "safe-defaults")
+}
+
+/// The command that brings a restored state to the base version, so that the commands of the restore have today's effects.
+#[must_use]
+pub fn raise_to_base(state: &State) -> Option<Command> {
+    let raise = Raise {
+        to: StateVersion::BASE,
+        members: Vec::new(),
+    };
+    (!state.has_base_version()).then_some(Command::RaiseVersion(raise))
 }
 
 /// The transaction that marks the migration as pending, if raising the version to `to` needs a migration.
@@ -29,6 +44,12 @@ pub(crate) fn begin(state: &State, to: StateVersion) -> Option<Transaction> {
 }
 
 impl State {
+    /// Whether the cluster takes writes; see [`StateVersion::BASE`].
+    #[must_use]
+    pub fn has_base_version(&self) -> bool {
+        self.version() >= StateVersion::BASE
+    }
+
     /// Whether the state version has risen, and the leader has yet to write the migration.
     #[must_use]
     pub fn awaits_migration(&self) -> bool {
