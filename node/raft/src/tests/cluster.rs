@@ -359,6 +359,7 @@ impl Cluster {
 
     /// Creates the ECS cluster `name` through `node`.
     pub(super) async fn write(&self, node: u64, name: &str, request: u128) -> Proposed {
+        self.on(node).await_base_version(deadline()).await;
         self.on(node)
             .submit(vec![create(name, request)], deadline())
             .await

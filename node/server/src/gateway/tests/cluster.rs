@@ -70,7 +70,8 @@ impl Cluster {
             nodes,
             _directory: directory,
         };
-        cluster.leader().await;
+        let leader = &cluster.nodes[&cluster.leader().await].consensus;
+        leader.await_base_version(Instant::now() + TIMEOUT).await;
         cluster
     }
 
