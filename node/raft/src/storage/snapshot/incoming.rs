@@ -16,20 +16,31 @@ use crate::files::{File, Files, Open};
 
 /// The file name prefix of a partially received snapshot.
 const PARTIAL: &str = "incoming-";
-/// Bytes that are read at a time for a checksum.
-const SUMMED_BYTES: usize = 1 << 20;
+/// How much of a partial file is read at a time.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Passes the first `bytes` of a file to `visit`, piece by piece, each with its offset.
+fn read_pieces(
+    file: &dyn File,
+    bytes: u64,
+    mut visit: impl FnMut(&[u8], u64) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut buffer = vec![0; PIECE_BYTES];
+    for at in (0..bytes).step_by(PIECE_BYTES) {
+        let wanted = usize::try_from(bytes - at).map_or(PIECE_BYTES, |left| left.min(PIECE_BYTES));
+        file.read_exact_at(&mut buffer[..wanted], at)?;
+        visit(&buffer[..wanted], at)?;
+    }
+    Ok(())
+}
 
 /// The CRC-32C of the first `bytes` of a file.
 pub(crate) fn checksum(file: &dyn File, bytes: u64) -> io::Result<u32> {
-    let mut buffer = vec![0; SUMMED_BYTES];
-    let (mut at, mut crc) = (0, 0);
-    while at < bytes {
-        let wanted =
-            usize::try_from(bytes - at).map_or(SUMMED_BYTES, |left| left.min(SUMMED_BYTES));
-        file.read_exact_at(&mut buffer[..wanted], at)?;
-        crc = crc32c::crc32c_append(crc, &buffer[..wanted]);
-        at += wanted as u64;
-    }
+    let mut crc = 0;
+    read_pieces(file, bytes, |piece, _| {
+        crc = crc32c::crc32c_append(crc, piece);
+        Ok(())
+    })?;
     Ok(crc)
 }
 
@@ -75,6 +86,8 @@ impl Snapshots {
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
             }
             file.set_len(offset)?;
+            // After a failed fsync, the kernel keeps the data in its cache and never writes it. Only a new write reaches the disk.
+            read_pieces(&*file, offset, |piece, at| file.write_all_at(piece, at))?;
             Ok((*turn, path, file))
         });
         let (turn, path, file) = begun.await?.map_err(with_advice)?;
