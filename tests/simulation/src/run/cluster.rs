@@ -260,6 +260,14 @@ impl Cluster {
         self.shared.monitor.check(&self.moment());
     }
 
+    /// Whether some node has applied the registration of every host.
+    pub(super) fn has_all_instances(&self) -> bool {
+        let hosts = self.plan().hosts as usize;
+        let nodes = self.nodes();
+        let mut views = nodes.values().filter_map(Node::view);
+        views.any(|view| view.state.instances().count() >= hosts)
+    }
+
     /// Checks whether the cluster has converged. The error describes what has not.
     pub(super) fn check_converged(&self) -> Result<(), String> {
         let nodes = self.nodes();

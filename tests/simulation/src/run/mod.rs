@@ -242,6 +242,15 @@ async fn start_application(cluster: &Cluster, api: &Arc<ClientApi>) -> Result<()
     let Some(application) = cluster.plan().application else {
         return Ok(());
     };
+    // A machine that joins after the services exist would make the scheduler rebalance them, which stops a healthy task.
+    let registered = async {
+        while !cluster.has_all_instances() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), registered)
+        .await
+        .map_err(|_| failure("application", "not every agent has registered"))?;
     let created = workload::create_application(api.as_ref(), cluster.plan().hosts).await;
     created.map_err(|why| failure("application", &why))?;
     if application == Application::Volumes {
