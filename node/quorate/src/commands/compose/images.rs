@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_client::Client;
 use quorate_compose::{Build, IMAGE_SOURCE, Options, Project, SOURCE_LABEL, Service};
 use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
+use quorate_resources::profile;
 use quorate_responses::ecs;
-use quorate_responses::project::Change;
+use quorate_responses::project::{Change, ServiceState};
 
-use super::Result;
+use super::{Result, lookup};
 use crate::commands::image::{self, build};
 use crate::commands::owner::Intended;
 use crate::response::Typed;
@@ -71,13 +72,17 @@ pub(super) struct Images {
     pub(super) risks: Vec<String>,
 }
 
-/// Whether the definition was written without regard to its images' volumes.
-fn is_unchecked(definition: &ecs::TaskDefinition) -> bool {
+/// Whether the service was deployed without regard to its images' volumes: with several replicas, or by an earlier release.
+fn is_unchecked(definition: &ecs::TaskDefinition, desired_count: u64) -> bool {
     let containers = &definition.container_definitions;
-    !containers.is_empty()
-        && containers
+    let has_label = |name| {
+        containers
             .iter()
-            .all(|it| !it.docker_labels.contains_key(REQUIRE_MOUNTS_LABEL))
+            .any(|it| it.docker_labels.contains_key(name))
+    };
+    // The `up` that reduced the replicas to one has checked the images, and has kept the definition.
+    let was_reduced = desired_count <= 1 && has_label(profile::LABEL);
+    !containers.is_empty() && !has_label(REQUIRE_MOUNTS_LABEL) && !was_reduced
 }
 
 /// Keeps what an earlier `up` learned from the images, because this machine may lack an image that another machine could read.
@@ -140,22 +145,25 @@ impl Images {
         Ok(())
     }
 
-    /// Builds or inspects a service's images, and adds what they declare to `options`. `before` is the deployed definition.
+    /// Builds or inspects a service's images, and adds what they declare to `options`.
     pub(super) async fn prepare(
         &mut self,
         client: &Client,
         project: &Project,
         service: &Service,
-        before: &ecs::TaskDefinition,
+        deployed: Option<&ServiceState>,
         options: &mut Options,
     ) -> Result<()> {
+        let before = &lookup::definition(client, deployed).await?;
+        let desired_count = deployed.map_or(0, |it| it.desired_count);
         keep_facts(before, options);
         let is_selected = project
             .selected(&options.services)
             .iter()
             .any(|it| it.name == service.name);
         let only_looks = self.is_dry_run || !is_selected;
-        let is_unchecked = is_selected && service.is_single() && is_unchecked(before);
+        let is_unchecked =
+            is_selected && service.is_single() && is_unchecked(before, desired_count);
         let wanted: ecs::TaskDefinition = service.definition.clone().typed()?;
         for container in wanted.container_definitions {
             let build = project.builds.get(&container.image);
@@ -193,7 +201,7 @@ impl Images {
             let Some(facts) = facts else {
                 // The instance would refuse the new task only after the old one has stopped.
                 if is_unchecked && build.is_none() {
-                    let why = "if the image declares a VOLUME that the Compose file lacks, the service will be down until it is rolled back";
+                    let why = "if the image declares a VOLUME that the Compose file lacks, the service will lose that data with each task, or be down until it is rolled back";
                     self.risks.push(format!(
                         "services.{}: this machine cannot read {name}, and {why}",
                         service.name

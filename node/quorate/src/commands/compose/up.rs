@@ -201,15 +201,11 @@ impl UpArgs {
         // The selected services come first, because another service may have the same image.
         let others = draft.services.iter().filter(|it| !selected.contains(it));
         for service in selected.iter().copied().chain(others) {
-            let before = lookup::definition(
-                client,
-                deployed
-                    .services
-                    .iter()
-                    .find(|it| it.family == service.family),
-            )
-            .await?;
-            Box::pin(images.prepare(client, draft, service, &before, options)).await?;
+            let before = deployed
+                .services
+                .iter()
+                .find(|it| it.family == service.family);
+            Box::pin(images.prepare(client, draft, service, before, options)).await?;
         }
         let risks = images.risks.iter().cloned().collect();
         self.check(&Notes {

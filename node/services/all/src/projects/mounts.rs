@@ -117,6 +117,25 @@ pub(super) fn of(definition: &Value) -> Vec<Mount> {
     all
 }
 
+/// The mounts of `running` that give each task an empty volume of its own, and that `wanted` turns into sticky volumes.
+pub(super) fn made_sticky(running: &Value, wanted: &Value) -> Vec<Mount> {
+    let is_of_task = |mount: &Mount| {
+        items(&running["volumes"]).iter().any(|volume| {
+            volume["name"] == mount.source && volume["dockerVolumeConfiguration"].is_null()
+        })
+    };
+    let new_mounts = of(wanted);
+    let becomes_sticky = |old: &Mount| {
+        new_mounts.iter().any(|new| {
+            new.container == old.container && new.path == old.path && new.storage == Storage::Sticky
+        })
+    };
+    let mut mounts = of(running);
+    mounts
+        .retain(|old| old.storage == Storage::Disposable && is_of_task(old) && becomes_sticky(old));
+    mounts
+}
+
 /// Whether a task has run with the sticky volume, or a machine has a copy that the next task would get.
 pub(super) fn has_data(state: &State, cluster: &ClusterName, name: &str) -> bool {
     if state

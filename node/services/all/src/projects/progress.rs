@@ -334,12 +334,12 @@ fn why_not_healthy(running: &[&Task]) -> &'static str {
     }
 }
 
-/// Whether a replica above the desired count still runs on a machine that reports.
+/// Whether a replica above the desired count, or a task that was told to stop, still runs on a machine that reports.
 fn has_surplus_replica(cx: &Context<'_>, service: &state::Service) -> bool {
     // Every task of a service that is not stateful has the index 0.
     let first_surplus = service.spec.desired_count.max(1);
     cx.state.live_tasks_of(&service.key).any(|task| {
-        u64::from(task.replica_index()) >= first_surplus
+        (u64::from(task.replica_index()) >= first_surplus || task.must_stop())
             && task.lost_at.is_none()
             && cx
                 .state

@@ -52,6 +52,7 @@ impl Pass<'_> {
             }
             risks.extend(gained_host_access(service, &wanted));
             risks.extend(self.omitted_replicas(service));
+            risks.extend(self.dropped_replica_data(service, &wanted));
             is_changed |= members(&wanted.running) != members(&wanted.definition);
             definitions.push(wanted.definition);
         }
@@ -98,6 +99,18 @@ impl Pass<'_> {
         Some(format!(
             "services.{name}: the service would start without the replicas of these volumes, which may have the newest data: {}. To start every replica, set deploy.replicas to {needed}, or run `quorate up --scale {name}={needed}`. If that data is not needed, run `quorate volume release` for those volumes.",
             omitted.join(", ")
+        ))
+    }
+
+    /// Docker Compose keeps the first replica's anonymous volumes in a scale-in. Here a single replica gets other volumes.
+    fn dropped_replica_data(&self, service: &Service, wanted: &Wanted) -> Option<String> {
+        if self.existing(service)?.spec.desired_count == 0 {
+            return None;
+        }
+        let mount = mounts::made_sticky(&wanted.running, &wanted.definition).pop()?;
+        Some(format!(
+            "services.{}: the running replicas each have their own data in {}, and would be replaced by a task with another volume. Copy what you need with `quorate cp`, and add --accept-risks.",
+            service.name, mount.path
         ))
     }
 
