@@ -341,7 +341,11 @@ fn no_port_is_published_while_an_agent_would_hide_its_clients() {
 #[test]
 fn the_data_of_several_replicas_is_not_dropped_for_a_single_replica() {
     let mut site = Site::new();
-    let single = database("db", "shop_data", "/data");
+    let single = with(
+        database("db", "shop_data", "/data"),
+        "setsReplicas",
+        json!(true),
+    );
     let mut several = with(single.clone(), "replicas", json!(2));
     several["stopsFirst"] = false.into();
     several["definition"]["volumes"] = json!([{"name": "shop_data"}]);
