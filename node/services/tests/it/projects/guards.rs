@@ -301,9 +301,8 @@ fn the_plan_names_the_counts_that_autoscaling_keeps() {
     assert_eq!(site.plan(&scaled(3)).autoscaled["shop-web"], 1);
 }
 
-#[test]
-fn no_port_is_published_while_an_agent_would_hide_its_clients() {
-    let mut site = Site::new();
+/// Registers an agent of 0.3.0 on the task network, and disconnects it.
+fn add_old_agent(site: &mut Site) -> InstanceId {
     let mut old = quorate_core::samples::instance(2);
     old.network = Some(NetworkOffer {
         host: [192, 0, 2, 2].into(),
@@ -319,6 +318,29 @@ fn no_port_is_published_while_an_agent_would_hide_its_clients() {
             session: session(2),
         })
         .unwrap();
+    instance
+}
+
+#[test]
+fn no_port_moves_to_another_service_while_an_agent_would_hide_its_clients() {
+    let published_by = |name: &str| {
+        let container = json!({"dockerLabels": {"quorate.profile": "{}"}, "portMappings": [{"containerPort": 80}]});
+        let ports = json!([{"published": 8080, "target": 80, "protocol": "tcp"}]);
+        with(service(name, &container), "ports", ports)
+    };
+    let mut site = Site::new();
+    site.apply(&up("a", &[published_by("web"), plain("api")]));
+    add_old_agent(&mut site);
+    site.assert_stops(
+        &up("a", &[plain("web"), published_by("api")]),
+        "too old to pass on",
+    );
+}
+
+#[test]
+fn no_port_is_published_while_an_agent_would_hide_its_clients() {
+    let mut site = Site::new();
+    let instance = add_old_agent(&mut site);
     let container =
         json!({"dockerLabels": {"quorate.profile": "{}"}, "portMappings": [{"containerPort": 80}]});
     let ports = json!([{"published": 8080, "target": 80, "protocol": "tcp"}]);
