@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::Client;
 use quorate_compose::{Build, IMAGE_SOURCE, Options, Project, SOURCE_LABEL, Service};
-use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
+use quorate_resources::extensions::{IMAGE_ID_LABEL, REQUIRE_MOUNTS_LABEL};
 use quorate_resources::profile;
 use quorate_responses::ecs;
 use quorate_responses::project::{Change, ServiceState};
@@ -26,6 +26,16 @@ struct Image {
 }
 
 impl Image {
+    /// The id of an image that cannot be pulled. A machine that cannot read the image keeps the deployed id, and so the tasks.
+    fn local_id<'a>(&'a self, before: &'a ecs::TaskDefinition) -> Option<&'a String> {
+        if let Some(facts) = &self.facts {
+            return facts.local_id.as_ref();
+        }
+        let mut containers = before.container_definitions.iter();
+        let deployed = containers.find(|container| container.image == self.name)?;
+        deployed.docker_labels.get(IMAGE_ID_LABEL)
+    }
+
     /// The risk that a deployed service is stopped for an image that cannot be pulled.
     fn outage(&self, service: &Service, before: &ecs::TaskDefinition) -> Option<String> {
         // The draft lacks the volumes that the deployed image declares.
@@ -68,6 +78,8 @@ pub(super) struct Images {
     built: BTreeMap<String, String>,
     /// The images, by their names in the Compose file.
     known: BTreeMap<String, Image>,
+    /// The ids of local images, by the service's family and the image's name.
+    local_ids: BTreeMap<(String, String), String>,
     pub(super) changes: Vec<Change>,
     pub(super) risks: Vec<String>,
 }
@@ -115,6 +127,23 @@ fn keep_facts(before: &ecs::TaskDefinition, options: &mut Options) {
             .get_or_insert_default()
             .extend(ports.min().map(|it| (container.name.clone(), it)));
     }
+}
+
+/// Records the lowest TCP port and the volumes that a container's image declares.
+fn add_facts(container: String, facts: &quorate_agent::ImageFacts, options: &mut Options) {
+    let exposed = facts
+        .ports
+        .iter()
+        .filter_map(|it| it.trim_end_matches("/tcp").parse::<u16>().ok());
+    options
+        .image_ports
+        .get_or_insert_default()
+        .extend(exposed.min().map(|it| (container.clone(), it)));
+    options
+        .image_volumes
+        .entry(container)
+        .or_default()
+        .extend(facts.volumes.clone());
 }
 
 impl Images {
@@ -197,6 +226,10 @@ impl Images {
             self.risks
                 .extend(known.outage(service, before).filter(|_| is_selected));
             let Image { name, facts, .. } = known;
+            if let Some(id) = known.local_id(before) {
+                self.local_ids
+                    .insert((service.family.clone(), name.clone()), id.clone());
+            }
             let ports = options.image_ports.get_or_insert_default();
             let Some(facts) = facts else {
                 // The instance would refuse the new task only after the old one has stopped.
@@ -212,16 +245,7 @@ impl Images {
                 }
                 continue;
             };
-            let exposed = facts
-                .ports
-                .iter()
-                .filter_map(|it| it.trim_end_matches("/tcp").parse::<u16>().ok());
-            ports.extend(exposed.min().map(|it| (container.name.clone(), it)));
-            options
-                .image_volumes
-                .entry(container.name)
-                .or_default()
-                .extend(facts.volumes.clone());
+            add_facts(container.name, facts, options);
         }
         Ok(())
     }
@@ -285,14 +309,44 @@ impl Images {
                 .and_then(|it| self.known.get(it))
             {
                 container["image"] = image.name.as_str().into();
-                if let Some(id) = image.facts.as_ref().and_then(|it| it.local_id.as_ref()) {
-                    container["dockerLabels"][quorate_resources::extensions::IMAGE_ID_LABEL] =
-                        id.as_str().into();
+                let key = (service.family.clone(), image.name.clone());
+                if let Some(id) = self.local_ids.get(&key) {
+                    container["dockerLabels"][IMAGE_ID_LABEL] = id.as_str().into();
                 }
             }
             if keeps_data {
                 container["dockerLabels"][REQUIRE_MOUNTS_LABEL] = "true".into();
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_agent::ImageFacts;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_machine_that_cannot_read_an_image_keeps_its_deployed_id() {
+        let container = json!({"image": "app", "dockerLabels": {IMAGE_ID_LABEL: "old"}});
+        let before = serde_json::from_value(json!({"containerDefinitions": [container]})).unwrap();
+        let id_of = |name: &str, facts| {
+            let image = Image {
+                name: name.to_owned(),
+                facts,
+                has_pull_failed: false,
+            };
+            image.local_id(&before).cloned()
+        };
+        let rebuilt = ImageFacts {
+            local_id: Some("new".to_owned()),
+            ..ImageFacts::default()
+        };
+        assert_eq!(id_of("app", None).as_deref(), Some("old"));
+        assert_eq!(id_of("app", Some(rebuilt)).as_deref(), Some("new"));
+        assert_eq!(id_of("app", Some(ImageFacts::default())), None);
+        assert_eq!(id_of("other", None), None);
     }
 }
