@@ -95,7 +95,7 @@ impl Controller for Alarms {
 /// One evaluation of one alarm.
 pub struct Evaluation {
     alarm: Record<Alarm>,
-    /// The sequence number for a state change. `None` while some node is too old to queue alarm changes.
+    /// The sequence number for a state change.
     place: u64,
     /// The range of seconds during which these periods are the alarm's newest.
     current: Range<i64>,
