@@ -98,6 +98,14 @@ def restic(arguments, before=""):
     return sh(f'eval "$(quorate volume password {VOLUME})"; {before} restic --no-cache {arguments}')
 
 
+def remove_leftovers():
+    """Whether all is gone. The engine may still be creating a container that a killed agent asked for, so one attempt can miss it."""
+    listed = f"(docker ps -aq --filter label=test={NAME}; docker ps -aq --filter name=quorate-{NAME}_)"
+    volumes = f"docker volume ls -q --filter name={NAME}_"
+    subprocess.run(["bash", "-c", f"{listed} | xargs -r docker rm -f; {volumes} | xargs -r docker volume rm"], capture_output=True, check=False)
+    return not sh(f"{listed}; {volumes}")
+
+
 def main(check):
     try:
         harness("done", check() or "ok")
@@ -105,4 +113,4 @@ def main(check):
         # An agent would start the task again.
         for agent in {"a1", "a2"} - killed:
             harness("kill", agent)
-        sh(f"(docker ps -aq --filter label=test={NAME}; docker ps -aq --filter name=quorate-{NAME}_) | xargs -r docker rm -f; docker volume ls -q --filter name={NAME}_ | xargs -r docker volume rm")
+        until(remove_leftovers, limit=60)
